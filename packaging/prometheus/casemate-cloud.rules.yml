@@ -192,6 +192,11 @@ groups:
         for: 5m
         labels: {severity: ticket, id: hsm_down}
         annotations: {summary: "A service cluster has too few healthy HSMs within reach.", description: "The reconciler restarts or replaces those that have failed. If this lasts, fix the cause, which can also be the network to them. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudHsmDown
+        expr: casemate_cloud_finding{id="network_changed"} > 0
+        for: 5m
+        labels: {severity: ticket, id: network_changed}
+        annotations: {summary: "A service cluster has HSMs outside `hsms.network`, at their former addresses.", description: "Put the former block back into `hsms.network`, and restart the front ends. Another block needs a move to another host, or, before the first key, a new installation in empty directories. `casemate-cloud status` has the details."}
       - alert: CasemateCloudClusterLostWrites
         expr: casemate_cloud_finding{id="credentials_outdated"} > 0
         for: 1m

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import socket
 
 import pytest
 from installation import Cloud
@@ -44,3 +45,25 @@ def test_object_lock_without_a_default_retention_is_reported():
 
             administrator.put_object_lock_configuration(Bucket=BUCKET, ObjectLockConfiguration=configured)
             wait_for(lambda: not finding(cloud, "without a default retention"), lambda: text(cloud))
+
+
+@pytest.mark.slow
+def test_a_changed_network_is_reported_until_it_is_put_back():
+    with Cloud() as cloud:
+        former = cloud.settings["hsms"]["network"]
+        for network, is_reported in (f"127.{cloud.network}.64.0/24", True), (former, False):
+            cloud.front_end.kill()
+            cloud.settings["hsms"]["network"] = network
+            cloud.front_end.start()
+            wait_for_text(cloud, "1 of 1 HSMs healthy")
+            assert bool(finding(cloud, "outside `hsms.network`")) == is_reported
+
+
+@pytest.mark.slow
+def test_an_address_that_another_program_has_leads_to_the_network_setting():
+    with Cloud() as cloud:
+        (voter,) = wait_for(lambda: status(cloud)["state"]["service_clusters"]["service-1"]["members"]["voters"])
+        cloud.stop()
+        with socket.create_server((voter["address"], 2223)):
+            cloud.front_end.start(wait=False)
+            wait_for_text(cloud, "Another program has an address in `hsms.network`")

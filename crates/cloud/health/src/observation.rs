@@ -408,6 +408,9 @@ pub struct Members {
     pub voters: Vec<Voter>,
     /// The daemons that are in the error state.
     pub failed: Vec<String>,
+    /// The daemons' addresses that are not in `hsms.network`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outside_network: Vec<std::net::Ipv4Addr>,
     pub cause: Option<String>,
 }
 

@@ -145,6 +145,7 @@ fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
             healthy: cluster.hsms_healthy,
             voters: cluster.voters,
             failed: cluster.failed,
+            outside_network: cluster.outside_network,
             cause: cluster.cause,
         });
     }

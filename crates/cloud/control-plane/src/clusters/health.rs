@@ -40,6 +40,9 @@ pub struct ClusterHealth {
     pub voters: Vec<Voter>,
     /// The daemons that are in the error state.
     pub failed: Vec<String>,
+    /// The daemons' addresses that `hsms.network` no longer has. Empty on a pool, whose daemons
+    /// follow their hosts.
+    pub outside_network: Vec<Ipv4Addr>,
     /// What is wrong, if anything.
     pub cause: Option<String>,
     /// The cluster's feature level, or 0 if no HSM answers.
@@ -70,9 +73,20 @@ impl Clusters {
             }
 
             let wanted = self.context.config.service_hsms.into();
-            Ok(summarize(ready.contains(&name), wanted, &Deployment { id: name, ..record }, &seen))
+            let (is_ready, record) = (ready.contains(&name), Deployment { id: name, ..record });
+            let outside_network = self.outside_network(&record);
+            Ok(ClusterHealth { outside_network, ..summarize(is_ready, wanted, &record, &seen) })
         };
         self.wanted_service_clusters()?.into_iter().map(health).collect()
+    }
+
+    fn outside_network(&self, record: &Deployment) -> Vec<Ipv4Addr> {
+        if self.context.driver.inventory().is_some() {
+            return Vec::new();
+        }
+        let addresses = record.instances.iter().map(|it| it.provider_ip);
+        let network = self.context.config.network;
+        addresses.filter(|it| !it.is_unspecified() && !network.contains(it)).collect()
     }
 
     /// Counts, for each service cluster, the HSMs that are in contact with the majority.
@@ -157,6 +171,7 @@ fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation
         hsms_healthy,
         voters: voters(record, seen),
         failed: failed.map(|it| it.name.clone()).collect(),
+        outside_network: Vec::new(),
         cause: (!causes.is_empty()).then(|| causes.join("; ")),
         feature_level: status.map_or(0, |it| it.feature_level),
         objects: status.map(|it| it.objects),

@@ -45,7 +45,18 @@ section! {
         action: "The reconciler restarts or replaces those that have failed. If this lasts, fix the \
             cause, which can also be the network to them.",
     } example { "service_clusters": { "service-1": { "members": { "healthy": 2 } } } }
+    NETWORK_CHANGED("network_changed", Warning, Ticket("HsmDown", "5m")) {
+        summary: "{A service cluster} has HSMs outside `hsms.network`, at {their former addresses}.",
+        action: "Put the former block back into `hsms.network`, and restart the front ends. Another \
+            block needs a move to another host, or, before the first key, a new installation \
+            in empty directories.",
+    } example { "service_clusters": { "service-1": { "members": { "outside_network": ["127.0.0.16"] } } } }
 }
+
+/// Replaces advice to wait or to change the daemon's own configuration, which the cloud writes.
+const ADDRESS_TAKEN: &str = "Another program has an address in `hsms.network`: stop it. If that is \
+    another installation, each needs a block of its own. Before the first key, you can choose one, \
+    and install again in empty directories.";
 
 fn judge(seen: &Observation, found: &mut Findings) {
     let is_any_serving = seen.service_clusters.values().any(|it| it.serving == Some(true));
@@ -57,6 +68,10 @@ fn judge(seen: &Observation, found: &mut Findings) {
             for daemon in failed {
                 finding.then(Remedy::run(&["cluster", "restart-hsm", daemon]));
             }
+        }
+        if let Some(members) = members.filter(|it| !it.outside_network.is_empty()) {
+            let addresses = Vec::from_iter(members.outside_network.iter().map(ToString::to_string));
+            found.add(&NETWORK_CHANGED, &[name, &addresses.join(", ")]);
         }
 
         let is_down = cluster.serving == Some(false);
@@ -71,5 +86,8 @@ fn judge(seen: &Observation, found: &mut Findings) {
             _ => continue,
         };
         finding.because(cause).about_cluster(name);
+        if cause.is_some_and(|it| it.contains("Address already in use")) {
+            finding.advise(ADDRESS_TAKEN);
+        }
     }
 }
