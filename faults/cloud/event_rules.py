@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from history import METADATA, Audit, Change, Event, History, TrailAudit, Verification, Write
+from history import METADATA, Audit, Change, Command, Event, History, TrailAudit, Verification, Write
 from surviving_copies import holds
 
 # The probes of other writes also pass if their subject was lost with them.
@@ -19,9 +19,13 @@ def with_events_as_writes(history: History) -> History:
 
 
 def writes_without_events(history: History) -> Iterator[tuple[Write, Audit]]:
-    """Nothing excuses these: the change exists, and its event does not. An audit follows each verification."""
+    """Nothing excuses these: the change exists, and its event does not. An audit follows each verification.
+
+    A key that was lost with its event can return later from its record alone. That is a new change, which has the merge's event.
+    """
+    returned = [it for command in history.of(Command) for it in command.output.splitlines() if "its record had vanished" in it]
     audits = [(verification, audit, set(audit.missing)) for verification, audit in zip(history.of(Verification), history.of(Audit), strict=False)]
-    for write in (it for it in history.of(Write) if it.kind in PROVEN_BY_THEIR_PROBE):
+    for write in (it for it in history.of(Write) if it.kind in PROVEN_BY_THEIR_PROBE and not any(it.subject in line for line in returned)):
         for verification, audit, missing in audits:
             if write.acknowledged < verification.time and holds(write, verification) and write.request_id in missing:
                 yield write, audit

@@ -107,6 +107,8 @@ class Healer(Operator):
             if "were not searched for unknown material" in done.output:
                 self.incomplete_searches += 1
                 if self.incomplete_searches > 1:
+                    if "or give up the rest with" in done.output:
+                        self.bed.command("restore", "accept-loss", remedy=True)
                     self.bed.command("check-keys", "--acknowledge", remedy=True)
 
     def front_ends_down(self) -> contextlib.AbstractContextManager[None]:

@@ -262,6 +262,41 @@ def test_an_object_that_the_store_cannot_return_is_named_and_stops_no_backup(way
         wait_for_ids(cloud)
 
 
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_merge_leaves_the_history_open_behind_an_object_that_the_store_cannot_return(returns):
+    with bucket() as (server, proxy, table), Cloud(backup=table) as cloud:
+        kms = cloud.create_account().kms
+        revoked = create(kms)
+        wait_until_shipped(cloud)
+        stop(cloud)
+        snapshot = Snapshot(cloud, "database")
+        cloud.front_end.start()
+        readable = ship_key(cloud, kms)
+        create(kms)
+        wait_until_shipped(cloud)
+        victim = max(it for it in server.names if "/metadata/" in it).removeprefix("backup/")
+        kms.disable_key(KeyId=revoked)
+        wait_until_shipped(cloud)
+        stop(cloud)
+        snapshot.roll_back()
+        cloud.front_end.start()
+        wait_for(lambda: "The database has lost writes" in text(cloud), lambda: text(cloud))
+        proxy.unreadable[victim] = "archived"
+
+        done = restore(cloud, "--merge", check=False)
+        assert done.returncode == 1 and f"stays open, because {victim} cannot be read" in done.stderr and "never reached" not in done.stdout
+        assert_decrypts(kms, readable)
+        assert "The database has lost writes" in text(cloud)
+
+        if returns:
+            proxy.unreadable.clear()
+            restore(cloud, "--merge")
+            wait_for(lambda: state(kms, revoked) == "Disabled")
+        else:
+            cloud.command("restore", "accept-loss")
+        wait_for(lambda: "The database has lost writes" not in text(cloud), lambda: text(cloud))
+
+
 def test_a_restore_offers_the_last_good_point_of_an_older_generation():
     with bucket() as (server, proxy, table), Cloud(backup=table) as cloud:
         kms = cloud.create_account().kms

@@ -1,7 +1,7 @@
 """The rule "lost event" fails exactly when it should."""
 
 from checker import check
-from history import METADATA, Audit, Change, Event, Finished, History, Recovery, Round, Sample, Stored, TrailAudit, Verification, Write
+from history import METADATA, Audit, Change, Command, Event, Finished, History, Recovery, Round, Sample, Stored, TrailAudit, Verification, Write
 
 RECOVERY = Recovery(130, 131, METADATA, 95, "failover")
 HOLDS, LOST = Verification(200, 201, {}, []), Verification(200, 201, {"0": "NotFoundException"}, [])
@@ -35,6 +35,11 @@ def test_no_recovery_excuses_the_event_of_a_change_that_exists() -> None:
     (finding,) = findings(RECOVERY, HOLDS, MISSING)
     assert "holds, but has no event" in finding
     assert findings(RECOVERY, HOLDS, MISSING, kind="DeleteAccessKey") == []
+
+
+def test_a_key_that_returns_from_its_record_alone_has_no_event_of_its_creation() -> None:
+    merge = Command(150, 151, ["restore", "--merge"], 0, "merged kms_keys us-east-1/key: its record had vanished", True)
+    assert findings(RECOVERY, merge, HOLDS, MISSING) == []
 
 
 def test_no_recovery_excuses_a_change_that_only_the_trail_lacks() -> None:

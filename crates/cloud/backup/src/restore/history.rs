@@ -48,6 +48,8 @@ pub struct LostHistories {
     pub generations: Vec<u64>,
     /// Describes the lost writes that the merge cannot read, or may miss.
     pub gaps: Vec<String>,
+    /// The objects at which a history breaks off, and which the store may return later.
+    pub unreadable: Vec<String>,
     /// Every history of the store, with its verdict after the merge.
     pub afterwards: Vec<StoredHistory>,
 }
@@ -149,6 +151,22 @@ impl Archive {
         Ok(None)
     }
 
+    /// Describes the object at which the generation's newest chain of the database breaks off, if
+    /// the store has that object but does not return it, as when it is archived.
+    fn find_unreadable(&self, generation: u64) -> Result<Option<String>> {
+        let stream = Stream::new(generation, METADATA);
+        for chain in self.catalog.chains(&stream)?.into_iter().rev() {
+            let walk = self.planner(generation, None).walk(&stream, chain, None)?;
+            if let Some((place, fault @ Fault::Unreadable(_))) = walk.fault {
+                return Ok(Some(format!("{} {fault}", stream.object(place))));
+            }
+            if !walk.objects.is_empty() {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
     /// Finds the base for the lost history that ends at `end`, and checks that the recovery keys
     /// can decrypt both. `current` is the database's ancestry.
     fn with_base(
@@ -223,8 +241,11 @@ impl Archive {
             let end = self.last_point(history, |it| Ok(it.number <= until))?;
             if end.as_ref().is_none_or(|it| it.position.number < until) {
                 let generation = history.line.generation;
-                lost.gaps
-                    .push(format!("the end of generation {generation} is damaged in the store"));
+                let unreadable = self.find_unreadable(generation)?;
+                let state =
+                    if unreadable.is_some() { "cannot be read from" } else { "is damaged in" };
+                lost.gaps.push(format!("the end of generation {generation} {state} the store"));
+                lost.unreadable.extend(unreadable);
             }
 
             if let Some(end) = end {

@@ -235,6 +235,13 @@ impl Request<'_> {
             let causes = obstacles.join("; ");
             return Err(format!("the records are merged, but the history stays open until a repeated merge reaches its key material: {causes}").into());
         }
+        if let Some(object) = records.lost.unreadable.first() {
+            return Err(format!(
+                "the history stays open, because {object}. Repeat the merge when the store returns \
+                 that object, or give up the rest with `casemate-cloud restore accept-loss`"
+            )
+            .into());
+        }
         records.close()?;
 
         self.advise(backend)

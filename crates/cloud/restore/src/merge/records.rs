@@ -132,7 +132,7 @@ impl<'a> Records<'a> {
 
     /// Reports the lost writes that this merge cannot bring back, and updates `handled`.
     fn report_the_rest(&mut self) {
-        let LostHistories { histories, gaps, afterwards, merged, .. } = &self.lost;
+        let LostHistories { histories, gaps, unreadable, afterwards, merged, .. } = &self.lost;
         let mut losses = gaps.clone();
         for it in afterwards {
             let generation = it.history.line.generation;
@@ -159,7 +159,8 @@ impl<'a> Records<'a> {
         losses.extend(gone.map(|it| format!("the store no longer has the end of generation {it}")));
 
         let end = histories.iter().map(|it| it.end().time).max();
-        let unshipped = self.handled.seen_until.filter(|seen| Some(*seen) > end).map(format_time);
+        let is_unshipped = |seen: &_| Some(*seen) > end && unreadable.is_empty();
+        let unshipped = self.handled.seen_until.filter(is_unshipped).map(format_time);
         losses.extend(
             unshipped.map(|it| format!("the last writes up to {it} never reached the store")),
         );
