@@ -125,7 +125,7 @@ class Testbed(contextlib.ExitStack):
         if "--merge" in arguments:
             for merged in reported_merges(began, done.stdout):
                 self.recorder.add(merged)
-        elif arguments[0] in ("restore", "recover"):
+        elif arguments[0] in ("restore", "recover") and "accept-loss" not in arguments:
             for stream, copy_time in reported_copies(done.stdout).items():
                 self.recorder.add(Recovery(began, command.ended, stream, copy_time, arguments[0], at))
         return command
