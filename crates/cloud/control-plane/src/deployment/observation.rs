@@ -343,8 +343,9 @@ impl Observation {
         self.has_lasted(Condition::Unhealthy(instance.name.clone()), limit)
     }
 
-    pub(super) fn visible_for(&self, instance: &Instance, limit: Duration) -> bool {
-        self.has_lasted(Condition::Visible(instance.name.clone()), limit)
+    /// Like `unsettled_for`, but without the time during which the daemon's host did not answer.
+    pub(super) fn visibly_unsettled_for(&self, instance: &Instance, limit: Duration) -> bool {
+        self.has_lasted(Condition::VisiblyUnsettled(instance.name.clone()), limit)
     }
 
     pub(super) fn silent_for(&self, instance: &Instance, limit: Duration) -> bool {
@@ -378,8 +379,9 @@ enum Condition {
     Unsettled(String, Phase),
     Unhealthy(String),
     Silent(String),
-    /// The daemon answers, or the driver knows its state.
-    Visible(String),
+    /// Like `Unsettled`, but its timer pauses while neither the daemon nor its host answers. It
+    /// must not start again then, because a pool host restarts after each exit of its daemon.
+    VisiblyUnsettled(String),
     Dead(String),
     Lost(String),
 }
@@ -398,6 +400,7 @@ struct Backoff {
 pub(super) struct ConditionTimers {
     /// Since when each condition has held without a break.
     since: BTreeMap<Condition, Duration>,
+    last_observation: Duration,
     starts: BTreeMap<String, Backoff>,
     fenced: bool,
 }
@@ -446,13 +449,16 @@ impl ConditionTimers {
             let is_settled = instance.phase == Phase::Member && is_accepted && is_back;
             if !is_settled && !lacks_majority {
                 holding.push(Condition::Unsettled(instance.name.clone(), instance.phase));
+
+                let visibly = Condition::VisiblyUnsettled(instance.name.clone());
+                if !seen.reading(instance).is_visible() {
+                    self.pause(&visibly, now);
+                }
+                holding.push(visibly);
             }
 
             if seen.health(instance).is_none() {
                 holding.push(Condition::Silent(instance.name.clone()));
-            }
-            if seen.reading(instance).is_visible() {
-                holding.push(Condition::Visible(instance.name.clone()));
             }
             if majority.is_some_and(|view| seen.is_dead(instance, view)) {
                 holding.push(Condition::Dead(instance.name.clone()));
@@ -469,7 +475,15 @@ impl ConditionTimers {
             self.since.insert(condition, since);
         }
 
+        self.last_observation = now;
         Observation { timers: self.clone(), ..seen }
+    }
+
+    /// Leaves the time since the last observation out of the condition's timer.
+    fn pause(&mut self, condition: &Condition, now: Duration) {
+        if let Some(since) = self.since.get_mut(condition) {
+            *since += now.saturating_sub(self.last_observation);
+        }
     }
 
     /// Doubles the backoff of a daemon that has not come back since its last start.

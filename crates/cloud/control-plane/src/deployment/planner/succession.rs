@@ -18,14 +18,15 @@ impl<'a> Situation<'a> {
         self.setting.on_hosts && !self.seen.reading(instance).is_visible()
     }
 
-    /// Whether the daemon's pool host has come back with its keys within the grace period. The
-    /// daemon needs a moment to start and to rejoin, and is not dead for that.
+    /// Whether the daemon's pool host has come back with its keys, and has answered for less than
+    /// the grace period in all. The daemon needs a moment to start and to rejoin, and is not dead
+    /// for that.
     pub(super) fn has_just_returned(&self, instance: &Instance) -> bool {
         let reading = self.seen.reading(instance);
         self.setting.on_hosts
             && reading.is_visible()
             && reading.may_hold_keys()
-            && !self.seen.visible_for(instance, self.setting.grace)
+            && !self.seen.visibly_unsettled_for(instance, self.setting.grace)
     }
 
     /// Whether the accept list would no longer admit a member.

@@ -311,6 +311,13 @@ impl Hsms {
             };
         }
 
+        // A pool host's process ends with its daemon, and its supervisor takes a second to restart it.
+        let has_just_exited =
+            |it: &Daemon| it.fenced.is_some_and(|ms| now - it.certified <= ms + 1_000);
+        if self.on_hosts && daemon.is_some_and(has_just_exited) {
+            return Reading::default();
+        }
+
         let is_trusted = |it: &Daemon| (-DAY..730 * DAY).contains(&(clock - it.certified));
         let listening = daemon.filter(|it| it.running && it.reachable);
         let answering = listening.filter(|it| is_trusted(it));
