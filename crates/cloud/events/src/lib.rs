@@ -35,7 +35,7 @@ mod writers;
 use casemate_database::{Migration, Record as _, Rules, Schema};
 
 pub use history::{
-    EventHistory, Oldest, Page, Position, Query, Resource, Term, head, source_member,
+    EventHistory, Oldest, Page, Position, Query, Resource, Term, after_first, head, source_member,
     visit_own_changes,
 };
 pub use kind::Kind;

@@ -14,7 +14,7 @@ use casemate_crypto::digest;
 use casemate_database::HistoryBatch;
 use serde::Deserialize;
 
-use super::{ChangeBatch, index};
+use super::{ChangeBatch, after_first, index};
 use crate::Kind;
 
 /// The size limit of a batch, before compression. A batch can exceed it by one event.
@@ -45,7 +45,7 @@ pub(crate) fn add_line(lines: &mut Vec<u8>, account: &str, kind: Kind, order: u6
 }
 
 fn event_time(event: &str) -> Option<&str> {
-    Some(event.split_once(r#""eventTime":""#)?.1.split_once('"')?.0)
+    Some(after_first(event, r#""eventTime":""#)?.split_once('"')?.0)
 }
 
 pub(super) fn event_second(event: &str) -> Option<UnixSeconds> {
@@ -123,10 +123,13 @@ pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: Duration) -> io::Res
 
 /// Splits a decompressed batch into its events, each with its order.
 pub(super) fn events(text: &str) -> impl Iterator<Item = (u64, &str)> {
-    text.lines().filter_map(|line| {
-        let (order, event) = line.split_once(' ')?;
-        Some((u64::from_str_radix(order, 16).ok()?, event))
-    })
+    text.lines().filter_map(event)
+}
+
+/// Splits one line of a batch into the event's order and the event.
+pub(super) fn event(line: &str) -> Option<(u64, &str)> {
+    let (order, event) = line.split_once(' ')?;
+    Some((u64::from_str_radix(order, 16).ok()?, event))
 }
 
 #[derive(Deserialize)]

@@ -21,6 +21,7 @@ mod resource;
 mod search;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,7 +37,8 @@ pub(crate) use self::changes::ChangeBatch;
 pub use self::index::Term;
 pub use self::own_changes::visit_own_changes;
 pub use self::resource::Resource;
-pub use self::search::{Page, Position, Query, head, source_member};
+pub use self::search::{Page, Position, Query, source_member};
+pub use self::text::{after_first, head};
 use crate::Kind;
 use crate::log::{EventSettings, ExpiryClock, clear_for_reuse};
 

@@ -33,17 +33,18 @@ impl<S> Pass<S> {
     }
 
     fn read(mut self, page: &[HistoryBatch]) -> std::io::Result<Self> {
+        let mut decompressor = gzip::Decompressor::default();
         for batch in page {
             if self.second.is_some_and(|it| it != batch.second) && self.is_spent() {
                 return Ok(Self { is_cut_short: true, ..self });
             }
 
-            let lines = self.resource.lines(&gzip::decompress(&batch.bytes)?);
-            for (_, event) in batches::events(&lines) {
+            let lines = self.resource.lines(decompressor.decompress(&batch.bytes)?);
+            for (_, event) in lines.filter_map(batches::event) {
                 (self.visit)(&mut self.state, batch.second, event);
+                self.bytes += event.len();
             }
 
-            self.bytes += lines.len();
             self.second = Some(batch.second);
         }
         Ok(self)

@@ -3,14 +3,14 @@
 use memchr::memmem::Finder;
 use serde_json::Value;
 
-use super::Term;
+use super::{Term, text};
 
 /// Selects the events whose `resources` include one resource.
 #[derive(Clone)]
 pub struct Resource {
     term: Term,
-    /// The end of the ARN as JSON has it, with the closing quote.
-    ending: String,
+    /// Finds the end of the ARN as JSON has it, with the closing quote.
+    ending: Box<Finder<'static>>,
 }
 
 impl Resource {
@@ -18,7 +18,8 @@ impl Resource {
     #[must_use]
     pub fn new(name: &str) -> Self {
         let quoted = Value::from(name).to_string();
-        Self { term: Term::new(name.as_bytes()), ending: quoted[1..].into() }
+        let ending = Box::new(Finder::new(&quoted[1..]).into_owned());
+        Self { term: Term::new(name.as_bytes()), ending }
     }
 
     pub(super) const fn term(&self) -> Term {
@@ -26,26 +27,23 @@ impl Resource {
     }
 
     pub(super) fn is_in(&self, event: &str) -> bool {
-        // A request's parameters can also have a member named `resources`. The event's own list
-        // comes later, so the search starts from the end.
-        event.rsplit_once(r#""resources":["#).is_some_and(|(_, list)| list.contains(&self.ending))
+        text::resources(event).is_some_and(|list| self.ending.find(list.as_bytes()).is_some())
     }
 
     /// Returns the lines of a decompressed batch that hold the resource's events. One search of the
     /// whole text finds the candidates, so that the other events cost almost nothing.
-    pub(super) fn lines(&self, batch: &[u8]) -> String {
-        let finder = Finder::new(&self.ending);
-        let mut lines = String::new();
+    pub(super) fn lines<'a>(&self, batch: &'a [u8]) -> impl Iterator<Item = &'a str> {
         let mut rest = batch;
-        while let Some(found) = finder.find(rest) {
+        let candidates = std::iter::from_fn(move || {
+            let found = self.ending.find(rest)?;
             let start = memchr::memrchr(b'\n', &rest[..found]).map_or(0, |at| at + 1);
-            let end = memchr::memchr(b'\n', &rest[found..]).map_or(rest.len(), |at| found + at + 1);
+            let end = memchr::memchr(b'\n', &rest[found..]).map_or(rest.len(), |at| found + at);
 
-            let line = str::from_utf8(&rest[start..end]).ok();
-            lines.extend(line.filter(|it| self.is_in(it)));
+            let line = &rest[start..end];
             rest = &rest[end..];
-        }
-        lines
+            Some(line)
+        });
+        candidates.filter_map(|line| str::from_utf8(line).ok()).filter(|line| self.is_in(line))
     }
 }
 
@@ -55,15 +53,16 @@ mod tests {
 
     #[test]
     fn only_an_events_own_list_of_resources_counts() {
-        let own = "1 {\"keyId\":\"a:key/k\",\"resources\":[{\"ARN\":\"a:key/k\"}]}\n";
+        let own = "1 {\"keyId\":\"a:key/k\",\"resources\":[{\"ARN\":\"a:key/k\"}]}";
         let second = "2 {\"resources\":[{\"ARN\":\"a:key/j\"},{\"ARN\":\"a:key/k\"}]}";
-        let longer = "3 {\"resources\":[{\"ARN\":\"a:key/k2\"}]}\n";
-        let forged = "4 {\"p\":{\"resources\":[{\"ARN\":\"a:key/k\"}]},\"resources\":[]}\n";
-        let batch = [longer, own, forged, second].concat();
+        let longer = "3 {\"resources\":[{\"ARN\":\"a:key/k2\"}]}";
+        let forged = "4 {\"p\":{\"resources\":[{\"ARN\":\"a:key/k\"}]},\"resources\":[]}";
+        let batch = [longer, own, forged, second].join("\n");
+        let lines = |name| Vec::from_iter(Resource::new(name).lines(batch.as_bytes()));
 
         for name in ["a:key/k", ":key/k"] {
-            assert_eq!(Resource::new(name).lines(batch.as_bytes()), [own, second].concat());
+            assert_eq!(lines(name), [own, second]);
         }
-        assert_eq!(Resource::new("b:key/k").lines(batch.as_bytes()), "");
+        assert!(lines("b:key/k").is_empty());
     }
 }

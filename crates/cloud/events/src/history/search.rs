@@ -12,7 +12,7 @@ use casemate_crypto::digest::sha256;
 use casemate_database::{HistoryFilter, Record as _};
 
 use super::cursor::{BATCHES_PER_QUERY, Cursor, Reached};
-use super::{ChangeBatch, EventHistory, Resource, Term, batches, changes, index};
+use super::{ChangeBatch, EventHistory, Resource, Term, batches, changes, head, index};
 use crate::{Kind, PendingEvent, gzip};
 
 /// How many of the events that wait for the relay a search reads. More accumulate only while no
@@ -95,15 +95,6 @@ pub struct Page {
     pub next: Option<Position>,
 }
 
-/// Returns the part of an event's JSON before `requestParameters`.
-///
-/// No member name in this part comes from the caller, and quotes inside JSON strings are escaped.
-/// So a text search for `"name":"value"` in the head finds only real members, without parsing.
-#[must_use]
-pub fn head(event: &str) -> &str {
-    event.split_once(r#""requestParameters":"#).map_or(event, |(head, _)| head)
-}
-
 /// Returns the `eventSource` member exactly as it appears in the JSON of the service's events.
 #[must_use]
 pub fn source_member(service: &str) -> String {
@@ -180,6 +171,7 @@ impl Scan {
 
     /// Searches the batches, and returns whether the scan has finished with this source.
     fn read(&mut self, batches: &[(UnixSeconds, Vec<u8>)]) -> std::io::Result<bool> {
+        let mut decompressor = gzip::Decompressor::default();
         for (second, compressed) in batches {
             if !self.advance(*second) {
                 return Ok(true);
@@ -188,14 +180,18 @@ impl Scan {
                 continue;
             }
 
-            let text = gzip::decompress(compressed)?;
-            let text = match &self.query.resource {
-                Some(resource) => resource.lines(&text).into(),
-                None => String::from_utf8_lossy(&text),
+            let text = decompressor.decompress(compressed)?;
+            let whole;
+            let lines: Vec<_> = if let Some(resource) = &self.query.resource {
+                resource.lines(text).collect()
+            } else {
+                whole = String::from_utf8_lossy(text);
+                whole.lines().collect()
             };
 
-            self.progress = self.progress.map(|(last, bytes)| (last, bytes + text.len()));
-            for (order, event) in batches::events(&text) {
+            let read: usize = lines.iter().map(|line| line.len()).sum();
+            self.progress = self.progress.map(|(last, bytes)| (last, bytes + read));
+            for (order, event) in lines.into_iter().filter_map(batches::event) {
                 self.offer(batches::event_second(event).unwrap_or(*second), order, event);
             }
         }

@@ -38,8 +38,25 @@ pub fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 pub(crate) fn decompress(gzip: &[u8]) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    GzDecoder::new(gzip).read_to_end(&mut bytes).map(|_| bytes)
+    let mut decompressor = Decompressor::default();
+    decompressor.decompress(gzip)?;
+    Ok(decompressor.bytes)
+}
+
+/// Decompresses one file after another into the same buffer. The front end returns a large buffer
+/// to the system when it is freed, so a new one for each batch would cost more in page faults than
+/// the decompression itself.
+#[derive(Default)]
+pub(crate) struct Decompressor {
+    bytes: Vec<u8>,
+}
+
+impl Decompressor {
+    pub(crate) fn decompress(&mut self, gzip: &[u8]) -> io::Result<&[u8]> {
+        self.bytes.clear();
+        GzDecoder::new(gzip).read_to_end(&mut self.bytes)?;
+        Ok(&self.bytes)
+    }
 }
 
 #[cfg(test)]
@@ -51,8 +68,10 @@ mod tests {
     #[test]
     fn each_result_is_a_whole_file_even_if_the_input_does_not_shrink() {
         let noise: Vec<_> = (0..10_000_u32).flat_map(|it| sha256(&[&it.to_le_bytes()])).collect();
+        let mut decompressor = Decompressor::default();
         for bytes in [&noise[..], b"", &[b'a'; 100_000], b"a", &noise] {
-            assert!(decompress(&compress(bytes).unwrap()).unwrap() == bytes, "{}", bytes.len());
+            let gzip = compress(bytes).unwrap();
+            assert!(decompressor.decompress(&gzip).unwrap() == bytes, "{}", bytes.len());
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use casemate_events::{Kind, head, source_member};
+use casemate_events::{Kind, after_first, head, source_member};
 use casemate_iam::DENIAL_CODES;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -30,7 +30,7 @@ const CRYPTOGRAPHIC: [&str; 15] = [
 
 /// Returns the rest of the JSON string that the first `start` opens, with its escape sequences.
 fn text_after<'a>(json: &'a str, start: &str) -> Option<&'a str> {
-    let rest = json.split_once(start)?.1;
+    let rest = after_first(json, start)?;
     let mut is_escaped = false;
     let end = rest.bytes().position(|byte| {
         let is_end = byte == b'"' && !is_escaped;
