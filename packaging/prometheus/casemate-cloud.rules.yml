@@ -3,13 +3,14 @@
 groups:
   - name: casemate-cloud
     rules:
+      # A job without a target has no `up` series, and a target that is another service is up without these metrics.
       - alert: CasemateCloudDown
-        expr: up{job="casemate-cloud"} == 0
+        expr: up{job="casemate-cloud"} == 0 or absent(up{job="casemate-cloud"}) or (up{job="casemate-cloud"} unless on (job, instance) casemate_cloud_healthy)
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: A front end does not answer.
-          description: Run `casemate-cloud status` on its machine, and see `journalctl -u casemate-cloud` or the pod.
+          summary: A front end does not answer, or Prometheus does not scrape it.
+          description: Run `casemate-cloud status` on its machine, and see `journalctl -u casemate-cloud` or the pod. If it is healthy, check Prometheus's log, and that each front end is a target of the job "casemate-cloud".
       - alert: CasemateCloudUnavailable
         expr: casemate_cloud_healthy == 0
         for: 1m

@@ -9,13 +9,14 @@ groups:
         annotations:
           summary: No HSM of the cluster is reachable
           description: Applications cannot use their keys. Check the hosts and the network.
+      # A job without a target has no `up` series, and a target that is another service is up without these metrics.
       - alert: CasemateExporterAbsent
-        expr: up{job="casemate"} == 0
+        expr: up{job="casemate"} == 0 or absent(up{job="casemate"}) or (up{job="casemate"} unless on (job, instance) casemate_cluster_health)
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: The exporter is down
-          description: The cluster's health is unknown.
+          summary: The exporter is down, or Prometheus does not scrape it
+          description: The cluster's health is unknown. Check that the exporter runs, and is a target of the job "casemate".
       - alert: CasemateNoLeader
         expr: casemate_cluster_has_leader == 0
         for: 30s
@@ -83,12 +84,12 @@ groups:
           summary: The hourly audit export is not scheduled
           description: Give it an auditor's login (docs/operate/audit.md), and run `systemctl enable --now casemate-audit-export.timer`.
       - alert: CasemateServicesUnmonitored
-        expr: up{job="casemate-services"} unless on (job, instance) node_systemd_unit_state
+        expr: absent(up{job="casemate-services"}) or (up{job="casemate-services"} unless on (job, instance) node_systemd_unit_state)
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: A failed daily backup or audit export would go unnoticed
-          description: Start the node exporter with its systemd collector, which needs D-Bus.
+          description: Start the node exporter with its systemd collector, which needs D-Bus, and check that it is a target of the job "casemate-services".
       - alert: CasemateNotDurable
         expr: casemate_cluster_hsms < 3
         for: 1h

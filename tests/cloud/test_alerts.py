@@ -1,6 +1,7 @@
 """The alert rules and the dashboard: on invented series, and in real faults under a real Prometheus."""
 
 import contextlib
+import itertools
 import json
 import re
 import shutil
@@ -50,12 +51,18 @@ FINDINGS = re.findall(r'alert: CasemateCloud(\w+)\n +expr: .*?casemate_cloud_fin
 # Each alert's series, with a value that is still fine and one that is not.
 CASES = [
     ("Down", 'up{job="casemate-cloud"}', 1, 0),
-    ("Unavailable", "healthy", 1, 0),
+    ("Unavailable", 'healthy{job="casemate-cloud"}', 1, 0),
     ("Errors", 'requests_total{code="KeyUnavailableException"}', "0+5", "0+6"),
     ("NoMajority", "service_cluster_majority", 1, 0),
     ("BackupDamaged", "backup_read_back_failed", 0, 1),
     ("RecordsRefused", "database_refusals_total", 7, "7+1"),
     *((alert, f'finding{{id="{name}",severity="any"}}', 0, 1) for alert, name in FINDINGS),
+]
+# The alert that watches a job, the job's name, and a metric that each of its targets always has.
+JOBS = [
+    ("CasemateCloudDown", "casemate-cloud", "casemate_cloud_healthy"),
+    ("CasemateExporterAbsent", "casemate", "casemate_cluster_health"),
+    ("CasemateServicesUnmonitored", "casemate-services", "node_systemd_unit_state"),
 ]
 
 
@@ -72,6 +79,37 @@ def test_each_alert_is_raised_by_its_fault_alone(tmp_path):
     assert len(FINDINGS) + 2 == RULES.read_text().count("- alert:")
     run("promtool", "check", "rules", "--lint-fatal", RULES)
     tests = {"rule_files": [str(RULES)], "tests": [promtool_case(*case[:2]) for case in [(None, None), *CASES]]}
+    (tmp_path / "tests.yml").write_text(json.dumps(tests))
+    run("promtool", "test", "rules", tmp_path / "tests.yml")
+
+
+def scrape_case(alert, job, metric, states):
+    """Each target is up with the metric, `down`, `foreign` (up without it), or `misnamed` (in another job)."""
+    series, failing = {}, []
+    for number, state in enumerate(states):
+        labels = f'job="{"other" if state == "misnamed" else job}",instance="{number}"'
+        series[f"up{{{labels}}}"] = int(state != "down")
+        if state in ("fine", "misnamed"):
+            series[f"{metric}{{{labels}}}"] = 1
+        else:
+            failing.append(labels)
+    if set(states) <= {"misnamed"}:
+        failing.append(f'job="{job}"')
+
+    firing = f'count by (job, instance) (ALERTS{{alertname="{alert}", alertstate="firing"}})'
+    check = {"expr": firing, "eval_time": "7m", "exp_samples": [{"labels": f"{{{it}}}", "value": 1} for it in failing]}
+    series = [{"series": name, "values": f"{value}x10"} for name, value in series.items()]
+    return {"name": f"{job}: {states}", "interval": "1m", "input_series": series, "promql_expr_test": [check]}
+
+
+@pytest.mark.slow
+def test_a_job_that_delivers_no_metrics_raises_an_alert(tmp_path):
+    """No other alert can fire without metrics, so this must hold for every job of the cloud's and the cluster's rules."""
+    files = sorted(RULES.parent.glob("*.rules.yml"))
+    assert {job for file in files for job in re.findall(r'job="([\w-]+)"', file.read_text())} == {job for _, job, _ in JOBS}
+
+    targets = [it for count in range(3) for it in itertools.product(["fine", "down", "foreign", "misnamed"], repeat=count)]
+    tests = {"rule_files": [str(it) for it in files], "tests": [scrape_case(*job, states) for job in JOBS for states in targets]}
     (tmp_path / "tests.yml").write_text(json.dumps(tests))
     run("promtool", "test", "rules", tmp_path / "tests.yml")
 

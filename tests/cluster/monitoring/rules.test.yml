@@ -6,7 +6,7 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="casemate"}', values: '1x20'}
-      - {series: 'casemate_cluster_health{state="ok"}', values: '1x20'}
+      - {series: 'casemate_cluster_health{job="casemate",state="ok"}', values: '1x20'}
       - {series: 'casemate_cluster_health{state="unreachable"}', values: '0x20'}
       - {series: 'casemate_cluster_has_leader', values: '1x20'}
       - {series: 'casemate_cluster_states_agree', values: '1x20'}
@@ -60,7 +60,7 @@ tests:
           - exp_labels: {severity: ticket, job: casemate-services}
             exp_annotations:
               summary: A failed daily backup or audit export would go unnoticed
-              description: Start the node exporter with its systemd collector, which needs D-Bus.
+              description: Start the node exporter with its systemd collector, which needs D-Bus, and check that it is a target of the job "casemate-services".
   - name: daily backups replace the follower, and later one timer is stopped and the other disabled
     interval: 1m
     input_series:
@@ -169,8 +169,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: casemate}
             exp_annotations:
-              summary: The exporter is down
-              description: The cluster's health is unknown.
+              summary: The exporter is down, or Prometheus does not scrape it
+              description: The cluster's health is unknown. Check that the exporter runs, and is a target of the job "casemate".
       - alertname: CasemateNotDurable
         eval_time: 2h
         exp_alerts:
