@@ -77,6 +77,8 @@ def test_an_expired_certificate_and_failing_writes_deny_that_keys_are_served():
 
 @slow
 def test_a_production_installation_has_nothing_to_do_and_its_probes_ship_nothing():
+    # The trail's digest at each full hour is a write.
+    wait_for(lambda: time.time() % 3600 < 3420, timeout=200)
     with production() as cloud:
         assert text(cloud).splitlines()[:2] == [CLEAN, "Survives the loss of any one machine: no, all HSMs run on this machine."]
 
