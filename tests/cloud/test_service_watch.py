@@ -153,7 +153,7 @@ def test_each_kind_of_change_is_found_in_status_and_in_the_trail(tmp_path):
             intruder.set_quorum("user")
             for name in ("user/eve", "user/admin/quorum-key", f"member/{hsm}", "recipient/theirs", "quorum/user=2", "join-policy/approved"):
                 wait_for_cause(cloud, f"service-1/{name}: ")
-            assert finding(cloud, CHANGED)["severity"] == "warning" and finding(cloud, CHANGED)["remedy"] == []
+            assert finding(cloud, CHANGED)["severity"] == "critical" and finding(cloud, CHANGED)["remedy"] == []
             assert any(CHANGED in name and value == 1 for name, value in cloud.front_end.metrics().items())
 
             users = [("create-user", "admin:eve"), ("change-user-keys", "admin:admin"), ("set-quorum", "user=2")]
@@ -193,6 +193,7 @@ def test_a_change_that_is_undone_or_that_stops_the_check_is_found(tmp_path):
 
         intruder("user change-password --username admin --role admin --password", PASSWORD)
         wait_for_cause(cloud, "changed the password of `admin`", UNCHECKED)
+        assert finding(cloud, "service_admin_refused")["severity"] == "critical"
         before = credentials_of(cloud)
         assert "nothing was changed: someone has changed the password" in rotate(cloud, check=False).stderr and credentials_of(cloud) == before
 

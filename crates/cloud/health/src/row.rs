@@ -45,7 +45,8 @@ named! {
     Claim {
         /// Clients of this front end can use and create keys.
         Served = "served",
-        /// Every key would survive the loss of all HSMs and of the database.
+        /// Every key would survive the loss of all HSMs and of the database, and the service
+        /// clusters show no sign of a theft.
         Safe = "safe",
         /// Key use and writes would continue after the loss of any one machine.
         Survives = "survives",
