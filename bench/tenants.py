@@ -27,7 +27,7 @@ STORE_DELAY, RATIO_TARGET, RECOVERY_POINT = 0.03, 0.55, 10
 QUEUE_SLACK, QUEUE_PEAK = 5, 60
 CATCH_UP_LIMIT = 240
 # The default of `event_log.segment_seconds`.
-SEGMENT_SECONDS = 300
+SEGMENT_SECONDS = 50
 SAMPLES_MIN = 4
 AREAS = ["log files", "digests", "event log", "backups"]
 Target = tuple[str, str, bool]

@@ -256,6 +256,11 @@ impl Events {
         } else if is_delivered && (self.configured.ships || self.trail.is_some()) {
             succeeds(async { Ok(self.local.remove().await?) }).await;
         }
+
+        // Compressing the segments may have found the operator's last commands.
+        if is_stored {
+            succeeds(async { Ok(self.history.publish().await?) }).await;
+        }
     }
 }
 

@@ -22,6 +22,8 @@ const BATCH_BYTES: usize = 256 << 10;
 /// How much older an event can be than the second under which its batch is filed. Searches rely on
 /// this bound to find the events of batches that are already stored.
 pub(super) const SPAN: Duration = Duration::from_secs(6);
+/// The name under which the events without an account are stored. Only the operator sees them.
+pub(super) const OPERATOR: &str = "operator";
 
 /// Compressed batches. Changes are stored as records, and all other events in the history's table.
 #[derive(Default)]
@@ -30,15 +32,20 @@ pub(crate) struct Packed {
     pub(crate) others: Vec<HistoryBatch>,
 }
 
-/// Appends an event to `lines`, in the form that [`pack`] takes. An event without an account is
-/// skipped, because the history is kept by account.
+/// Appends an event to `lines`, in the form that [`pack`] takes.
+///
+/// An event without an account is filed under [`OPERATOR`], one kind lower. The operator's commands
+/// are then no records, so a command that changes nothing leaves nothing to back up. And the failed
+/// calls that anybody can send do not evict those commands.
 pub(crate) fn add_line(lines: &mut Vec<u8>, account: &str, kind: Kind, order: u64, event: &[u8]) {
-    let kind = match kind {
-        Kind::Read => 'r',
-        Kind::Notable => 'n',
-        Kind::Change => 'c',
+    let (account, kind) = match (account, kind) {
+        ("", Kind::Read | Kind::Notable) => (OPERATOR, 'r'),
+        ("", Kind::Change) => (OPERATOR, 'n'),
+        (_, Kind::Read) => (account, 'r'),
+        (_, Kind::Notable) => (account, 'n'),
+        (_, Kind::Change) => (account, 'c'),
     };
-    if !account.is_empty() && write!(lines, "{account} {kind} {order:x} ").is_ok() {
+    if write!(lines, "{account} {kind} {order:x} ").is_ok() {
         lines.extend_from_slice(event);
         lines.push(b'\n');
     }
@@ -146,8 +153,10 @@ struct Logged<'a> {
 
 /// Turns lines of the event log into the input of [`pack`]. Successful reads are included only if
 /// `all` is set. An incomplete line, which a crash can leave, is skipped.
-pub(super) fn label(log: &[u8], first_order: u64, all: bool) -> Vec<u8> {
-    let mut lines = Vec::new();
+///
+/// Returns the lines of the accounts, and those of the operator.
+pub(super) fn label(log: &[u8], first_order: u64, all: bool) -> (Vec<u8>, Vec<u8>) {
+    let (mut accounts, mut operator) = (Vec::new(), Vec::new());
     for (order, event) in (first_order..).zip(String::from_utf8_lossy(log).lines()) {
         let Ok(logged) = serde_json::from_str::<Logged<'_>>(event) else { continue };
         let kind = Kind::of(
@@ -157,8 +166,10 @@ pub(super) fn label(log: &[u8], first_order: u64, all: bool) -> Vec<u8> {
             logged.error_code.is_some(),
         );
         if all || kind != Kind::Read {
-            add_line(&mut lines, logged.recipient_account_id, kind, order, event.as_bytes());
+            let account = logged.recipient_account_id;
+            let lines = if account.is_empty() { &mut operator } else { &mut accounts };
+            add_line(lines, account, kind, order, event.as_bytes());
         }
     }
-    lines
+    (accounts, operator)
 }

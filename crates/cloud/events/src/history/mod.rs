@@ -1,4 +1,5 @@
-//! The event history: each account's recent events, in the database that all front ends share.
+//! The event history: the recent events of each account and of the operator, in the database that
+//! all front ends share.
 //!
 //! The history serves searches, and is bounded in size and age. The event log is the complete
 //! record.
@@ -156,9 +157,11 @@ impl EventHistory {
     }
 
     pub(crate) fn add(&self, account: &AccountId, kind: Kind, event: &[u8]) {
-        if account.is_empty() {
-            return;
-        }
+        self.collect(account, |lines| batches::add_line(lines, account, kind, next_order(), event));
+    }
+
+    /// Lets `append` add to the account's lines for the next publication, if there is memory left.
+    fn collect(&self, account: &AccountId, append: impl FnOnce(&mut Vec<u8>)) {
         let Pending { lines, bytes, .. } = &mut *self.pending();
         if *bytes >= PENDING_BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -170,7 +173,7 @@ impl EventHistory {
             None => lines.entry(account.clone()).or_default(),
         };
         let before = lines.len();
-        batches::add_line(lines, account, kind, next_order(), event);
+        append(lines);
         *bytes += lines.len() - before;
     }
 
@@ -239,7 +242,11 @@ impl EventHistory {
     /// Adds the events from one part of a log segment to the history. Successful reads are added
     /// only if `all` is set. Importing the same `name` again changes nothing.
     pub(crate) async fn import(&self, name: &str, part: u32, log: &[u8], all: bool) -> Result<()> {
-        let lines = batches::label(log, u64::from(part) << 32, all);
+        let (lines, operator) = batches::label(log, u64::from(part) << 32, all);
+
+        // The operator's commands do not wait for the database, so that they reach the backup store
+        // and the trail during its outage too.
+        self.collect(&AccountId::default(), |pending| pending.extend(operator));
         self.store(&mut batches::pack(&lines, name).map_err(Error::internal)?).await
     }
 

@@ -1,6 +1,6 @@
-//! Searches an account's history, newest first, one bounded page at a time.
+//! Searches the history, newest first, one bounded page at a time.
 //!
-//! A search merges three sources: the committed events that wait for the relay, the batches of
+//! A search merges three sources of each account: the committed events that wait for the relay, the batches of
 //! changes, and the batches of all other events.
 
 use std::collections::BTreeMap;
@@ -105,7 +105,7 @@ pub fn source_member(service: &str) -> String {
 struct Scan {
     query: Query,
     /// The JSON members for the searched region and for the global services. An event is listed
-    /// only if its head has one of them.
+    /// only if its head has one of them. A search of all regions has none.
     scopes: Vec<String>,
     /// The newest matches: at most a page, and one more that shows that a next page exists.
     found: BTreeMap<Position, String>,
@@ -119,12 +119,26 @@ struct Scan {
 }
 
 impl Scan {
+    fn new(mut query: Query, scopes: Vec<String>) -> Self {
+        query.terms.extend(query.resource.as_ref().map(Resource::term));
+        let (found, started) = (BTreeMap::new(), Instant::now());
+        Self { query, scopes, found, complete_since: None, progress: None, started }
+    }
+
+    fn next_source(self) -> Self {
+        Self { progress: None, started: Instant::now(), ..self }
+    }
+
+    fn is_in_scope(&self, event: &str) -> bool {
+        self.scopes.is_empty() || self.scopes.iter().any(|member| head(event).contains(member))
+    }
+
     /// Adds an event to `found` if it matches the query and is among the newest matches.
     fn offer(&mut self, second: UnixSeconds, order: u64, event: &str) {
         let before = self.query.before;
         if !self.query.seconds.contains(&second)
             || before.is_some_and(|before| (second, order) > (before.second, before.order))
-            || !self.scopes.iter().any(|member| head(event).contains(member))
+            || !self.is_in_scope(event)
             || self.query.resource.as_ref().is_some_and(|it| !it.is_in(event))
             || !(self.query.matches)(event)
         {
@@ -148,7 +162,10 @@ impl Scan {
     /// The batches of one second are in no order, so a scan can stop only between two seconds.
     fn advance(&mut self, second: UnixSeconds) -> bool {
         let oldest = self.found.keys().next().filter(|_| self.found.len() > self.query.limit);
-        if second < *self.query.seconds.start() || oldest.is_some_and(|it| second < it.second) {
+        if second < *self.query.seconds.start()
+            || oldest.is_some_and(|it| second < it.second)
+            || Some(second) < self.complete_since
+        {
             return false;
         }
 
@@ -225,22 +242,28 @@ impl Scan {
 
 impl EventHistory {
     /// Returns one page of an account's events in `region` and in the global services.
-    pub async fn search(
-        &self,
-        account: &AccountId,
-        region: &Region,
-        mut query: Query,
-    ) -> Result<Page> {
+    pub async fn search(&self, account: &AccountId, region: &Region, query: Query) -> Result<Page> {
         // Publishing makes this front end's own events visible at once. Those of other front ends
         // appear within five seconds.
         self.publish_account(account).await.map_err(Error::internal)?;
 
-        query.terms.extend(query.resource.as_ref().map(Resource::term));
-        let notable_only = query.notable_only;
         let region = format!(r#""awsRegion":"{region}""#);
         let scopes = GLOBAL_SERVICES.map(source_member).into_iter().chain([region]).collect();
-        let (found, started) = (BTreeMap::new(), Instant::now());
-        let mut scan = Scan { query, scopes, found, complete_since: None, progress: None, started };
+        Ok(self.scan_account(account, Scan::new(query, scopes)).await?.page())
+    }
+
+    /// Returns one page of these accounts' events in all regions, for the operator. The empty
+    /// account stands for the events that only the operator sees.
+    pub async fn search_accounts(&self, accounts: &[AccountId], query: Query) -> Result<Page> {
+        let mut scan = Scan::new(query, Vec::new());
+        for account in accounts {
+            scan = self.scan_account(account, scan).await?;
+        }
+        Ok(scan.page())
+    }
+
+    async fn scan_account(&self, account: &AccountId, mut scan: Scan) -> Result<Scan> {
+        let notable_only = scan.query.notable_only;
 
         // Pending events are read first. If the relay moves an event into a batch during the
         // search, it is then found in at least one of the two places.
@@ -251,9 +274,14 @@ impl EventHistory {
             }
         }
 
-        let scan = self.scan_changes(account, scan).await?;
-        let scan = Scan { progress: None, started: Instant::now(), ..scan };
-        Ok(self.scan_others(account, scan).await?.page())
+        // The operator has no batches of changes, and has notable events in the place of reads.
+        if account.is_empty() {
+            let operator = AccountId::new(batches::OPERATOR);
+            return self.scan_others(&operator, false, scan.next_source()).await;
+        }
+
+        let scan = self.scan_changes(account, scan.next_source()).await?;
+        self.scan_others(account, notable_only, scan.next_source()).await
     }
 
     async fn scan_changes(&self, account: &AccountId, mut scan: Scan) -> Result<Scan> {
@@ -271,8 +299,13 @@ impl EventHistory {
     }
 
     /// Reads the batches of reads and notable events.
-    async fn scan_others(&self, account: &AccountId, mut scan: Scan) -> Result<Scan> {
-        let (first, notable_only) = (*scan.query.seconds.start(), scan.query.notable_only);
+    async fn scan_others(
+        &self,
+        account: &AccountId,
+        notable_only: bool,
+        mut scan: Scan,
+    ) -> Result<Scan> {
+        let first = *scan.query.seconds.start();
         let filter = HistoryFilter { notable_only, ..index::filter(&scan.query.terms) };
         let span = if notable_only { Duration::ZERO } else { batches::SPAN };
         let end = scan.query.last() + span + Duration::from_secs(1);

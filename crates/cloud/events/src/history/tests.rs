@@ -89,6 +89,39 @@ async fn pages_yield_the_events_of_all_front_ends_once_and_in_order() {
 }
 
 #[tokio::test]
+async fn the_operator_pages_through_several_accounts_and_leaves_no_record() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
+    let history = front_end(&directory).await;
+    let accounts = ["a", ""].map(AccountId::new);
+    for (number, age) in (0..60).zip((0..60).rev()) {
+        let kind = [Kind::Read, Kind::Notable, Kind::Change][number % 3];
+        history.add(&accounts[number % 2], kind, &event(number, age / 4, now, ""));
+        history.add(&AccountId::new("b"), Kind::Notable, &event(999, age, now, ""));
+    }
+    history.publish().await.unwrap();
+
+    let (mut numbers, mut before) = (Vec::new(), None);
+    loop {
+        let (seconds, terms) = (UnixSeconds::EPOCH..=UnixSeconds::MAX, Vec::new());
+        let (limit, matches) = (7, Box::new(|_: &str| true));
+        let query =
+            Query { notable_only: false, seconds, before, limit, terms, resource: None, matches };
+        let page = history.search_accounts(&accounts, query).await.unwrap();
+
+        let parsed = page.events.iter().map(|it| serde_json::from_str::<Value>(it).unwrap());
+        numbers.extend(parsed.map(|event| event["n"].as_u64().unwrap()));
+        before = page.next;
+        if before.is_none() {
+            break;
+        }
+    }
+
+    assert_eq!(numbers, Vec::from_iter((0..60).rev()));
+    let records = history.database.all::<super::ChangeBatch>().await.unwrap();
+    assert_eq!(records.len(), history.database.count::<super::ChangeBatch>("a").await.unwrap());
+}
+
+#[tokio::test]
 async fn reads_that_share_a_batch_are_found_by_their_own_time() {
     let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
     let history = front_end(&directory).await;

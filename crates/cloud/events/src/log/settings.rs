@@ -48,7 +48,8 @@ impl Default for EventSettings {
     fn default() -> Self {
         Self {
             ship: true,
-            segment_seconds: const { NonZeroU16::new(300).unwrap() },
+            // With the time to compress and send a segment, a lost disk costs under a minute.
+            segment_seconds: const { NonZeroU16::new(50).unwrap() },
             retention_days: const { NonZeroU16::new(30).unwrap() },
             max_mib: const { NonZeroU32::new(4096).unwrap() },
             prune_unshipped: false,
