@@ -17,7 +17,7 @@ from own_host import ETC, OwnHost
 from postgres import Postgres
 from processes import BIN, run, wait_for
 from remedies import carry_out, finding, printed_steps, status, text, wait_for_finding
-from test_exposures import PASSPHRASE, assert_claim, init, seal
+from test_exposures import PASSPHRASE, accept_risks, assert_claim, init, seal
 
 pytestmark = pytest.mark.slow
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can seal a host")
@@ -169,6 +169,7 @@ def test_a_sealed_secret_that_was_on_the_disk_counts_until_it_is_replaced(store,
         host.run("sh", "-ec", mistake, env=variables)
         init(host, memory / "recovery.key")
         seal(host)
+        accept_risks(host)
         assert_claim(host, "no")
         assert finding(host, "still in use")["cause"] == str(ETC / "api.key")
 

@@ -63,8 +63,14 @@ def start_again(cloud):
     cloud.front_end.configure()
 
 
+def accept_risks(cloud):
+    listed = cloud.command("installation", "accept-risk").stdout.splitlines()
+    assert listed
+    cloud.command("installation", "accept-risk", *(it.split()[0] for it in listed))
+
+
 def has_secret(cloud, directory):
-    secret = json.loads(cloud.command("installation", "seal", "--export").stdout)["service_secret"]
+    secret = json.loads(cloud.command("installation", "seal", "--export", "--accept").stdout)["service_secret"]
     return bool(run("grep", "-rlsF", secret, directory, check=False).stdout)
 
 
@@ -154,6 +160,7 @@ def test_a_recovery_key_on_the_disk_counts_until_it_opens_nothing_there(host, me
     init(host, memory / "third.key", "--trial")
     assert_claim(host, "no")
     seal(host)
+    accept_risks(host)
     assert_claim(host, "yes")
 
 
@@ -194,13 +201,23 @@ def test_a_secret_that_opens_the_disk_is_reported_and_remembered(host, memory, m
 
     assert WARNING in shell(host, mistake, memory).stderr
     seal(host)
+    accept_risks(host)
     assert_claim(host, "no")
 
 
-def test_a_former_passphrase_is_named_only_if_it_has_protected_something(host, memory):
+def test_a_former_passphrase_that_has_protected_something_is_a_risk_until_it_is_accepted(host, memory):
     assert "former passphrase" not in seal(host).stdout
     init(host, memory / "recovery.key")
-    assert "former passphrase" in seal(host).stdout
+    assert host.command("installation", "seal", "--passphrase-file", "/dev/stdin", input="1234", check=False).returncode
+    assert_claim(host, "yes")
+
+    assert "former passphrase" in seal(host, "another long phrase").stdout
+    listed = host.command("rotate", "credentials", "--new-key", memory / "second.key").stdout
+    assert "not replaced: this host's passphrase" in listed and "not replaced: this host's former passphrase" in listed
+    assert_claim(host, "no")
+    assert "Choice: casemate-cloud installation accept-risk passphrase-" in text(host)
+
+    accept_risks(host)
     assert_claim(host, "yes")
 
 

@@ -76,7 +76,7 @@ class Host(Guest):
             (self.offline / name).write_text(text)
             self.remember("recovery-key", stolen_disk.pieces(text))
 
-        key, text = self.run("od -An -v -w64 -tx1 /run/casemate-secrets/.keys; casemate-cloud installation seal --export").split("\n", 1)
+        key, text = self.run("od -An -v -w64 -tx1 /run/casemate-secrets/.keys; casemate-cloud installation seal --export --accept").split("\n", 1)
         self.remember("machine-key", stolen_disk.raw(bytes.fromhex(key)))
         passwords = (json.loads(text)[it].encode() for it in ("service_secret", "service_admin_password"))
         self.remember("credentials", [*stolen_disk.pieces(text), *passwords])

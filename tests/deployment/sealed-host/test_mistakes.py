@@ -108,6 +108,8 @@ def test_the_passphrase_is_changed(host):
     assert "former passphrase" not in host.run(first)
     assert "anyone who knows the former passphrase and gets this disk can still read every key" in host.run(second)
     host.remember("passphrase", [b"horse battery staple"])
+    host.wait_for_claim("no", "a former passphrase")
+    host.run("casemate-cloud installation accept-risk $(ls /etc/casemate/risks)")
     host.assert_survives_theft()
 
 

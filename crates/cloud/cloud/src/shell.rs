@@ -65,7 +65,10 @@ impl Shell {
         let config = config.map(|it| format!(" --config {}", quoted(&it.to_string_lossy())));
         let sudo = if self.uses_sudo { "sudo " } else { "" };
         let key = if self.lacks_terminal && lacks_recovery_key(command) { PIPED_KEY } else { "" };
-        format!("{sudo}{command}{}{key}", config.unwrap_or_default())
+
+        // What follows `--` belongs to another program.
+        let (own, passed_on) = command.split_at(command.find(" -- ").unwrap_or(command.len()));
+        format!("{sudo}{own}{}{passed_on}{key}", config.unwrap_or_default())
     }
 
     /// Completes each command in a message.
@@ -115,6 +118,10 @@ mod tests {
             r#"set `listen`, run `sudo casemate-cloud status --config "/a b/it's.toml"` and `sudo systemctl start x`"#
         );
         assert_eq!(shell.command("casemate-cloud dev up"), "sudo casemate-cloud dev up");
+        assert_eq!(
+            shell.command("casemate-cloud cluster admin service-1 -- user list"),
+            r#"sudo casemate-cloud cluster admin service-1 --config "/a b/it's.toml" -- user list"#
+        );
         for kept in ["run `casemate-cloud backup claim` on the other", "`casemate-cloud status"] {
             assert_eq!(shell.complete(&kept), kept);
         }

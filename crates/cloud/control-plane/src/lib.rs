@@ -51,6 +51,7 @@ mod watch;
 
 pub use access::secrets_key::SecretsKey;
 pub use access::service::ServiceAccess;
+pub use access::service_admin::AdminLogin;
 pub use access::tenant::TenantAccess;
 pub use access::trail_key::TrailKey;
 pub use agreed_clock::AgreedClock;

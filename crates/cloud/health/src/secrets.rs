@@ -32,6 +32,32 @@ pub struct Secrets {
     pub unencrypted_swap: Option<Vec<String>>,
     /// The state of the machine key. It is absent if the host has none.
     pub seal: Option<Seal>,
+    /// The risks that no operator has accepted: who took each one and when, by its name.
+    pub risks: BTreeMap<String, String>,
+}
+
+/// An operator's act that may have left a secret in other hands. No probe can tell whether it has,
+/// so the risk is reported until an operator accepts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Risk {
+    /// The credentials were printed in plaintext.
+    Export,
+    /// The disk's free blocks may keep a seal that a former passphrase decrypts.
+    FormerPassphrase,
+}
+
+impl Risk {
+    /// Every kind of risk.
+    pub const ALL: [Self; 2] = [Self::Export, Self::FormerPassphrase];
+
+    /// How the name of each risk of this kind begins.
+    #[must_use]
+    pub const fn prefix(self) -> &'static str {
+        match self {
+            Self::Export => "export-",
+            Self::FormerPassphrase => "passphrase-",
+        }
+    }
 }
 
 /// How a credentials file is kept.

@@ -38,6 +38,7 @@ mod parent_death;
 pub mod progress;
 pub mod recovery_key;
 pub mod report;
+pub mod risks;
 pub mod scratch_directories;
 pub mod service_user;
 mod shared_settings;

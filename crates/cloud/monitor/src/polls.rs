@@ -304,7 +304,7 @@ fn checks(
 fn credentials(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let sealing = casemate_secrets::sealing(&sources.credentials).ok();
     let recovery_keys = sources.installation.credentials.recovery_keys()?;
-    let secrets = secrets::examine(&sources.config, sealing, &recovery_keys);
+    let secrets = secrets::examine(&sources.config, sealing, &recovery_keys)?;
     let need_restart = sources.installation.credentials.need_restart();
 
     monitor.update(|seen| {

@@ -6,6 +6,8 @@ use casemate_aws_wire::Timestamp;
 use casemate_control_plane::seal_report::SealReport;
 use casemate_health::secrets::{Seal, Secrets, Storage};
 use casemate_installation::config::{Config, DriverKind};
+use casemate_installation::error::Result;
+use casemate_installation::risks::Risks;
 use casemate_secrets::disks::{is_in_memory, unencrypted_swap};
 use casemate_secrets::{Sealing, exposures, has_host_seal};
 
@@ -32,11 +34,11 @@ pub(crate) fn examine(
     config: &Config,
     sealing: Option<Sealing>,
     recovery_keys: &[Vec<u8>],
-) -> Secrets {
+) -> Result<Secrets> {
     let declared = Secrets { is_disk_encrypted: config.disk_encrypted, ..Secrets::default() };
     // A pod cannot see where Kubernetes stores its Secrets, nor the disks of its node.
     if config.driver == DriverKind::Kubernetes {
-        return declared;
+        return Ok(declared);
     }
 
     let mut files = casemate_seal::plaintext_secrets(config);
@@ -44,7 +46,7 @@ pub(crate) fn examine(
         files.push(config.file.clone());
     }
 
-    Secrets {
+    Ok(Secrets {
         credentials: match sealing {
             Some(Sealing::Sealed) => Storage::Sealed,
             Some(_) if !is_in_memory(&config.hsms.credentials_file()) => Storage::Plaintext,
@@ -53,6 +55,7 @@ pub(crate) fn examine(
         plaintext_files: files.iter().map(|it| it.display().to_string()).collect(),
         unencrypted_swap: unencrypted_swap().ok(),
         seal: has_host_seal().then(|| read_seal(config, recovery_keys)),
+        risks: Risks::of(&config.file).list()?,
         ..declared
-    }
+    })
 }

@@ -10,10 +10,12 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use casemate_control_plane::seal_report::SealReport;
 use casemate_control_plane::{Leftover, Obstacle, SecretsKey};
 use casemate_database::Trust;
 use casemate_installation::error::{Context as _, Result};
 use casemate_installation::kms_clusters::KmsClusters;
+use casemate_installation::risks::{Risk, Risks};
 use casemate_installation::{Backend, front_ends};
 use casemate_kms::{Clusters, ExternalKeys, KeptPassword};
 use casemate_restore_rules::Fact;
@@ -377,6 +379,16 @@ impl<'a> Steps<'a> {
         let own = ["the API's TLS key", "the database's password"].into_iter();
         let own = own.chain(config.backup.as_ref().map(|_| "the backup store's credentials"));
         list(&Vec::from_iter(own).join(", "), "replace them if they leaked too");
+        if SealReport::read().is_ok_and(|it| it.provider == "passphrase") {
+            list("this host's passphrase", "if it leaked too, seal the host with a new one");
+        }
+        let risks = Risks::of(&config.file).list()?;
+        if risks.keys().any(|name| name.starts_with(Risk::FormerPassphrase.prefix())) {
+            list(
+                "this host's former passphrase",
+                "it opens what this disk held before, until the disk is destroyed",
+            );
+        }
         list(
             "tenants' access keys and sessions",
             "if the database leaked too, run `casemate-cloud account revoke-credentials --all`",

@@ -97,11 +97,13 @@ impl Seal {
 
     /// Gives the host a new machine key, after testing that each unattended binding releases it.
     ///
-    /// `bindings` creates the bindings for the new key. The caller must then rewrite the service
-    /// files and call [`Self::forget_former_key`].
+    /// `bindings` creates the bindings for the new key, and `before_change` runs once they have
+    /// passed the test. The caller must then rewrite the service files and call
+    /// [`Self::forget_former_key`].
     pub(crate) fn bind(
         &mut self,
         bindings: impl FnOnce(&Secret) -> Result<Vec<Binding>>,
+        before_change: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
         let key = Secret::random(KEY_BYTES);
         let bindings = bindings(&key)?;
@@ -112,6 +114,7 @@ impl Seal {
         if let Some(faults) = report.faults() {
             return Err(format!("nothing was changed, because of {faults}").into());
         }
+        before_change()?;
 
         // A front end encrypts with the first published key. Until the seal is saved, only the old
         // key would survive a reboot, so the old key stays first if there is one.

@@ -7,6 +7,7 @@ use casemate_control_plane::seal_report::SealReport;
 use casemate_crypto::Secret;
 use casemate_installation::config::{self, Config, DriverKind};
 use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::risks::{Risk, Risks};
 use casemate_installation::service_user::{as_root, check_root};
 use casemate_local::tpm;
 use casemate_secrets::keys::{Protection, SERVICE_GROUP, tpm_key_file};
@@ -106,7 +107,11 @@ pub fn seal_all(
         // Reading the service files here fails before the key changes, if any of them cannot be
         // decrypted.
         has_former_passphrase = !services_files(config)?.is_empty() && seal.has_passphrase();
-        as_root(|| seal.bind(bindings))?;
+        let note_risk = || match config.filter(|_| has_former_passphrase) {
+            Some(config) => Risks::of(&config.file).take(Risk::FormerPassphrase).map(drop),
+            None => Ok(()),
+        };
+        as_root(|| seal.bind(bindings, note_risk))?;
     }
 
     // The former key is kept until the service files are encrypted under the new one.

@@ -5,11 +5,14 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use casemate_control_plane::RestoredCredentials;
+use casemate_crypto::digest::sha256;
 use casemate_installation::config::Config;
-use casemate_installation::error::{Exit, Result};
+use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::risks::{self, Risk, Risks};
 use casemate_installation::service_user::{as_root, check_root};
 use casemate_secrets::Kind;
 use casemate_secrets::exposures::{self, Exposed};
+use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use crate::{change, credentials_key, weakness};
@@ -42,13 +45,38 @@ pub(crate) fn is_input_exposed() -> bool {
 }
 
 /// Returns the credentials in plaintext, for the caller to write to standard output.
-pub fn export(config: &Config) -> Result<Zeroizing<Vec<u8>>> {
+///
+/// The export is reported as a risk, unless the operator `accepts` it and an event has recorded that.
+pub fn export(config: &Config, accepts: bool) -> Result<Zeroizing<Vec<u8>>> {
     load_key(config)?;
     check_output("pipe it to the other host")?;
 
     let content = casemate_secrets::read(&config.hsms.credentials_file())?;
     note_stream(STANDARD_OUTPUT, Exposed::Credentials(&content))?;
+
+    if !accepts || risks::accept_in_advance(Risk::Export).is_err() {
+        let name = as_root(|| Risks::of(&config.file).take(Risk::Export))
+            .context("nothing was printed, because the export cannot be recorded")?;
+        tracing::warn!(
+            "this export is reported until `casemate-cloud installation accept-risk {name}` runs on this machine"
+        );
+    }
     Ok(content)
+}
+
+/// Describes the credentials without revealing them, so that hosts can be compared.
+pub fn digest(config: &Config) -> Result<Value> {
+    #[derive(serde::Deserialize)]
+    struct Public {
+        #[serde(default)]
+        fips_mode: bool,
+    }
+
+    load_key(config)?;
+    let path = config.hsms.credentials_file();
+    let content = casemate_secrets::read(&path)?;
+    let Public { fips_mode } = serde_json::from_slice(&content).context(path.display())?;
+    Ok(json!({ "sha256": hex::encode(sha256(&[&content])), "fips_mode": fips_mode }))
 }
 
 /// Reads credentials from standard input, and stores them sealed.

@@ -10,18 +10,25 @@ use std::process::ExitCode;
 use casemate_events::EventLog;
 use casemate_iam::Activity;
 use casemate_installation::config::Config;
-use casemate_installation::error::Result;
+use casemate_installation::error::{Context as _, Result};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 use serde_json::{Map, Value, json};
 
 use super::Command;
+use super::operator::Operator;
 
 const SECRET_WORDS: [&str; 4] = ["secret", "password", "passphrase", "token"];
 const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
-/// The options with which `installation seal` reveals or replaces secrets instead of sealing them.
+/// The options with which `installation seal` reads or replaces secrets instead of sealing them.
 /// They are part of the event's name, so that an auditor can alert on the name alone.
-const SEAL_MODES: [&str; 3] = ["export", "import", "undo"];
+const SEAL_MODES: [&str; 4] = ["digest", "export", "import", "undo"];
+/// The options of `casemate` that no secret follows. The value of any other option is hidden, so
+/// that a mistyped `--password` reveals nothing either.
+const PUBLIC_OPTIONS: &str = "--address --admin --after --approval --cluster-id --hsm --json --level \
+                              --output --role --service --username --value";
+/// The only command that does not run without its event, because it lends the operator a login.
+const LENDS_LOGIN: &str = "ClusterAdmin";
 
 /// A command line, as its events describe it.
 #[derive(Default)]
@@ -40,6 +47,24 @@ fn without_credentials(value: &str) -> String {
     let Some((scheme, rest)) = value.split_once("://") else { return value.into() };
     let location = rest.rsplit('@').next().unwrap_or_default();
     format!("{scheme}://{}", location.split('?').next().unwrap_or_default())
+}
+
+/// Hides the values of options in a command line of `casemate`, except those of [`PUBLIC_OPTIONS`].
+fn without_secrets(words: &[String]) -> Vec<String> {
+    let is_private = |option: &str| {
+        option.starts_with('-') && PUBLIC_OPTIONS.split(' ').all(|public| public != option)
+    };
+    let shown = |(previous, word): (&str, &String)| {
+        // Most options without a value are followed by another option, which must stay readable.
+        let is_value =
+            !word.starts_with("--") || SECRET_WORDS.iter().any(|it| previous.contains(it));
+        match word.split_once('=') {
+            _ if is_value && is_private(previous) && !previous.contains('=') => HIDDEN.into(),
+            Some((option, _)) if is_private(option) => format!("{option}={HIDDEN}"),
+            _ => word.clone(),
+        }
+    };
+    [""].into_iter().chain(words.iter().map(String::as_str)).zip(words).map(shown).collect()
 }
 
 impl Invocation {
@@ -92,6 +117,12 @@ impl Invocation {
             _ => {}
         }
 
+        if name == "casemate" {
+            let words = Vec::from_iter(values.iter().map(|it| it.display().to_string()));
+            self.arguments.insert(name.into(), json!(without_secrets(&words)));
+            return;
+        }
+
         // For `account exec`, only the program's name is recorded, because its arguments could
         // contain secrets.
         if argument.is_last_set() {
@@ -106,6 +137,10 @@ impl Invocation {
         let shown: Vec<String> = shown.collect();
         let shown = if let [single] = &shown[..] { json!(single) } else { json!(shown) };
         self.arguments.insert(name.into(), shown);
+    }
+
+    fn directory_exists(&self) -> bool {
+        self.config().is_some_and(|config| config.hsms.directory.is_dir())
     }
 
     /// Opens the event log. Returns false if that fails or there is no installation. The latter is
@@ -124,35 +159,29 @@ impl Invocation {
         opened.is_ok()
     }
 
-    fn details(&self, phase: &str) -> Value {
+    fn details(&self, operator: &Operator, phase: &str) -> Value {
         let uid = nix::unistd::getuid();
         json!({
             "phase": phase,
             "arguments": self.arguments,
             "host": nix::unistd::gethostname().unwrap_or_default().to_string_lossy(),
             "uid": uid.as_raw(),
-            "sudoUser": std::env::var("SUDO_USER").ok(),
+            "sudoUser": operator.sudo_user,
+            "loginUser": operator.login_user,
+            "sshClient": operator.ssh_client,
         })
     }
 }
 
-/// Sets the operator's name in events to the user who ran this command or `sudo`. Call it before
-/// the process changes its user.
-///
-/// The name `root` is not used, because in an event it would mean an account's root user.
-pub(super) fn name_operator() {
-    let own = || Some(nix::unistd::User::from_uid(nix::unistd::getuid()).ok()??.name);
-    let name = std::env::var("SUDO_USER").ok().filter(|it| !it.is_empty()).or_else(own);
-    name.filter(|it| it != "root")
-        .into_iter()
-        .for_each(|it| Activity::name_operator(format!("{it:.64}")));
-}
-
-/// Calls `run`, and records an event before and after it.
+/// Calls `run`, and records an event before and after it. Every event of an operator's act in this
+/// process names `operator`.
 pub(super) fn record(
     invocation: &Invocation,
+    operator: &Operator,
     run: impl FnOnce() -> Result<ExitCode>,
 ) -> Result<ExitCode> {
+    Activity::name_operator(operator.name(), operator.ssh_client.map(|it| it.ip()));
+
     // Monitoring polls these commands, and each recorded run would add a file to the backup store
     // and to the trail.
     if ["Status", "DevProbe"].contains(&invocation.name.as_str()) {
@@ -160,15 +189,19 @@ pub(super) fn record(
     }
 
     let activity = Activity::operator(&invocation.name);
-    if invocation.open_log() {
-        activity.clone().details(invocation.details("started")).record();
+    let started = activity.clone().details(invocation.details(operator, "started"));
+    let is_open = invocation.open_log();
+    if invocation.name == LENDS_LOGIN && invocation.directory_exists() {
+        started.try_record().context("nothing was run, because the event log cannot record it")?;
+    } else if is_open {
+        started.record();
     }
 
     let result = run();
 
     // The log is opened again, because the command may have created or deleted the installation.
     if invocation.open_log() {
-        let activity = activity.details(invocation.details("ended"));
+        let activity = activity.details(invocation.details(operator, "ended"));
         match &result {
             Ok(code) if *code == ExitCode::SUCCESS => activity,
             Ok(_) => activity.failed(&"the exit status is not zero"),
@@ -183,7 +216,7 @@ pub(super) fn record(
 mod tests {
     use serde_json::json;
 
-    use super::{HIDDEN, Invocation, without_credentials};
+    use super::{HIDDEN, Invocation, LENDS_LOGIN, without_credentials};
 
     fn read(line: &str) -> Invocation {
         Invocation::of(line.split(' '))
@@ -195,6 +228,8 @@ mod tests {
             ("installation init", "InstallationInit"),
             ("installation seal --tpm", "InstallationSeal"),
             ("installation seal --export", "InstallationSealExport"),
+            ("installation seal --digest", "InstallationSealDigest"),
+            ("cluster admin service-1 -- user list", LENDS_LOGIN),
             ("installation seal --import", "InstallationSealImport"),
             ("installation seal --undo", "InstallationSealUndo"),
             ("cluster recoveries acknowledge", "ClusterRecoveriesAcknowledge"),
@@ -207,6 +242,22 @@ mod tests {
             ("backup extract-credentials d", "BackupExtractCredentials"),
         ] {
             assert_eq!(read(&format!("casemate-cloud {line}")).name, name);
+        }
+    }
+
+    #[test]
+    fn an_admins_command_is_recorded_without_its_secrets() {
+        for (line, recorded) in [
+            ("user create --username eve --role=admin", "user create --username eve --role=admin"),
+            ("--json user delete", "--json user delete"),
+            ("user create --password a --username eve", "user create --password * --username eve"),
+            ("user create --password=a b --pasword c", "user create --password=* b --pasword *"),
+            ("user create --force --password --a=b", "user create --force --password *"),
+            ("user create --password a=b -p c", "user create --password * -p *"),
+        ] {
+            let admin = read(&format!("casemate-cloud cluster admin service-1 -- {line}"));
+            let recorded = recorded.replace('*', HIDDEN);
+            assert_eq!(admin.arguments["casemate"], json!(Vec::from_iter(recorded.split(' '))));
         }
     }
 

@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, ExitStatus};
 
 use casemate_control_plane::network::{SecurityGroup, Subnet};
 use casemate_database::{Database, Record as _};
@@ -24,6 +24,12 @@ pub(crate) struct Exec {
     /// The command and its arguments
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
+}
+
+/// Returns the exit code that a shell would report for a program.
+pub(super) fn exit_code(status: ExitStatus) -> ExitCode {
+    let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
+    code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
 impl Exec {
@@ -49,9 +55,7 @@ impl Exec {
             Command::new(program).args(arguments).status()
         };
 
-        let status = status.context(program.display())?;
-        let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
-        Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+        status.map(exit_code).context(program.display())
     }
 
     /// Returns the subnet, and the ids of the security groups to join.

@@ -19,6 +19,7 @@ mod exec;
 mod installation;
 #[cfg(test)]
 mod named;
+mod operator;
 mod outcome;
 mod pool;
 mod relay;
@@ -40,6 +41,7 @@ use casemate_installation::{error, service_user};
 use casemate_seal::scope::{self, Origin};
 
 use self::arguments::Configured;
+use self::operator::Operator;
 use crate::shell::Shell;
 
 /// The default log filter of all commands that are not servers. It hides warnings that would
@@ -106,7 +108,7 @@ pub(crate) enum Command {
     Installation(Configured<installation::Action>),
     /// Manage tenants' accounts
     Account(Configured<account::Group>),
-    /// List the HSMs, rebuild a cluster that has lost its majority, or adopt daemons
+    /// List the HSMs, administer a service cluster, rebuild a cluster or adopt daemons
     Cluster(Configured<cluster::Action>),
     /// Manage the hosts, relays and subnets of the pool driver
     Pool(Configured<pool::Group>),
@@ -116,7 +118,7 @@ pub(crate) enum Command {
     Restore(Configured<restore::Action>),
     /// Replace the credentials, the CA or one of the installation's keys
     Rotate(Configured<rotate::Action>),
-    /// Verify the keys, the database's records, the policies or the trail
+    /// Verify the keys, the database's records, the policies or the trail; search the events
     Check(Configured<check::Action>),
     /// Show, suspend or resume scheduled deletions
     Deletions(Configured<deletions::Action>),
@@ -191,7 +193,7 @@ impl Command {
             check_unnamed(file).inspect_err(|error| self.print_failure(error))?;
         }
 
-        audit::name_operator();
+        let operator = Operator::of_this_process();
         let config = invocation.config();
         // `dev` is exempt, because a local cloud's secrets protect nothing but that cloud.
         if !matches!(self, Self::Dev(_)) {
@@ -231,7 +233,7 @@ impl Command {
             casemate_restore::scratch::signals().thread_block()?;
         }
 
-        audit::record(invocation, || self.dispatch())
+        audit::record(invocation, &operator, || self.dispatch())
     }
 
     /// Lets `status` print its report, even if the command ends before it runs.
@@ -274,7 +276,10 @@ impl Command {
         let is_locked = casemate_secrets::has_host_seal() && casemate_seal::is_locked();
         let is_sealed = match self {
             Self::Installation(Configured {
-                action: installation::Action::Seal(_) | installation::Action::Unseal(_),
+                action:
+                    installation::Action::Seal(_)
+                    | installation::Action::Unseal(_)
+                    | installation::Action::AcceptRisk(_),
                 ..
             }) => {
                 return service_user::act_as_owner(file, config);
@@ -292,6 +297,10 @@ impl Command {
             // A server keeps the user that its supervisor has chosen, unless it was started as root
             // to load the sealing key.
             Self::Serve(_) | Self::Dev(_) if !is_sealed => Ok(()),
+            // `casemate` runs as the operator, who has named its files.
+            Self::Cluster(Configured { action: cluster::Action::Admin(_), .. }) => {
+                service_user::act_as_owner(file, config)
+            }
             Self::Installation(Configured { action: installation::Action::Init(_), .. })
             | Self::Cluster(Configured {
                 action: cluster::Action::Recover(_) | cluster::Action::Adopt(_),
@@ -313,7 +322,7 @@ impl Command {
             Self::Dev(dev) => dev.run()?,
             Self::Installation(group) => group.run()?,
             Self::Account(group) => return group.run(),
-            Self::Cluster(group) => group.run()?,
+            Self::Cluster(group) => return group.run(),
             Self::Pool(group) => group.run()?,
             Self::Backup(group) => group.run()?,
             Self::Restore(group) => group.run()?,

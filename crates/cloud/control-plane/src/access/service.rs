@@ -55,8 +55,8 @@ pub(crate) const fn refusal_of<T>(result: &Result<T>) -> Option<Refusal> {
 
 /// Logs in to the service clusters, and keeps the control plane's own login.
 pub struct ServiceAccess {
-    context: Arc<Context>,
-    clusters: Arc<Clusters>,
+    pub(super) context: Arc<Context>,
+    pub(super) clusters: Arc<Clusters>,
     session: Mutex<Option<Arc<Session>>>,
     names: LastKnown<Vec<String>>,
     routes: LastKnown<Option<Route>>,

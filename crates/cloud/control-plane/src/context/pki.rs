@@ -86,6 +86,11 @@ impl Ca {
         Ok(Identity { key, chain: vec![self.certificate_der()?] }.into())
     }
 
+    /// Returns the private key and the certificate as one PEM text.
+    pub(crate) fn key_and_certificate(&self) -> Zeroizing<String> {
+        [self.key.as_str(), &self.certificate].join("\n").into()
+    }
+
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>> {
         Ok(Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)?)
     }

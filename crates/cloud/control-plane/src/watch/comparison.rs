@@ -89,7 +89,8 @@ pub(crate) fn differences(cluster: &str, found: &Found, made: &Made) -> Vec<Diff
             format!("{cluster}/member/{id}"),
             &format!(
                 "the installation did not admit this member, and an HSM has all the cluster's \
-                 keys; remove it with `casemate cluster remove-hsm --hsm {id}`"
+                 keys; remove it with \
+                 `casemate-cloud cluster admin {cluster} -- cluster remove-hsm --hsm {id}`"
             ),
         );
     }
@@ -115,9 +116,11 @@ pub(crate) fn differences(cluster: &str, found: &Found, made: &Made) -> Vec<Diff
                 "{cluster}/join-policy/{}",
                 found.join_policy.map_or("unknown", JoinPolicy::name)
             ),
-            "under this join policy the installation replaces no HSM, and its recovery key opens \
-             no new backup; run `casemate cluster set-join-policy managed \
-             --customer-key FILE --customer-cert FILE`",
+            &format!(
+                "under this join policy the installation replaces no HSM, and its recovery key \
+                 opens no new backup; run \
+                 `casemate-cloud cluster admin {cluster} -- cluster set-join-policy managed`"
+            ),
         );
     }
     join_namesakes(all)
@@ -167,7 +170,7 @@ fn user_differences(cluster: &str, users: &[FoundUser]) -> Vec<Difference> {
         } else {
             let what = format!(
                 "the installation did not create this user ({role}); delete it with \
-                 `casemate user delete --username {} --role ROLE`",
+                 `casemate-cloud cluster admin {cluster} -- user delete --username {} --role {role}`",
                 user.name
             );
             add(&user.name, what, &identity);

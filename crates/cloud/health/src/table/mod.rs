@@ -19,6 +19,7 @@ mod opening;
 mod policies;
 mod pool;
 mod probes;
+mod risks;
 mod sealing;
 pub(crate) mod shortages;
 mod watch;
@@ -55,6 +56,7 @@ pub(crate) const SECTIONS: &[Section] = &[
     certificates::SECTION,
     policies::SECTION,
     sealing::SECTION,
+    risks::SECTION,
     watch::SECTION,
     // This section reads the other findings. Its own are listed first by their rank.
     shortages::SECTION,

@@ -2,6 +2,8 @@
 //! takes by itself.
 
 use std::fmt::Display;
+use std::io;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
@@ -17,8 +19,8 @@ use crate::limits::{EVENT_READ_BYTES, EVENT_RESOURCES, EVENT_TEXT_BYTES};
 /// The log in which activities are recorded. It is global, like the destination of log messages,
 /// because a process serves only one installation.
 static LOG: RwLock<Option<Arc<EventLog>>> = RwLock::new(None);
-/// The name of the person who started this process.
-static OPERATOR: OnceLock<String> = OnceLock::new();
+/// The name of the person who started this process, and the address of their SSH client.
+static OPERATOR: OnceLock<(String, Option<IpAddr>)> = OnceLock::new();
 /// Set while [`Activity::unrecorded`] runs.
 static IS_PAUSED: AtomicBool = AtomicBool::new(false);
 
@@ -43,9 +45,19 @@ impl Activity {
         *LOG.write().unwrap_or_else(PoisonError::into_inner) = Some(log);
     }
 
-    /// Sets the `userName` in the events of the operator's acts.
-    pub fn name_operator(name: String) {
-        OPERATOR.get_or_init(|| name);
+    /// Sets the `userName` and the `sourceIPAddress` in the events of the operator's acts.
+    pub fn name_operator(name: String, source: Option<IpAddr>) {
+        OPERATOR.get_or_init(|| (name, source));
+    }
+
+    /// Describes that operator for a message.
+    #[must_use]
+    pub fn describe_operator() -> String {
+        match OPERATOR.get() {
+            Some((name, Some(source))) => format!("{name} from {source}"),
+            Some((name, None)) => name.clone(),
+            None => "an unknown operator".into(),
+        }
     }
 
     /// Runs `work`, during which [`Self::record`] does nothing anywhere in this process. Use it for
@@ -98,19 +110,28 @@ impl Activity {
     /// Appends the event to the log, and syncs the log before returning. Use this for an action
     /// outside the database. For a change in the database, use [`Self::commit`].
     pub fn record(self) {
+        // The error can be ignored: the log reports its own failures, and keeps the event until it
+        // can write again.
+        drop(self.try_record());
+    }
+
+    /// Like [`Self::record`], for an action that must not happen without its event.
+    ///
+    /// # Errors
+    /// If the event has not reached the disk.
+    pub fn try_record(self) -> io::Result<()> {
         if IS_PAUSED.load(Ordering::SeqCst) {
-            return;
+            return Ok(());
         }
 
         let log = LOG.read().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(log) = log else {
-            return tracing::warn!(event = self.name, "there is no event log to record this in");
+            tracing::warn!(event = self.name, "there is no event log to record this in");
+            return Err(io::Error::other("it is not open"));
         };
 
         self.with_event(|event| event.append_to(&log));
-        // The error can be ignored: the log reports its own failures, and keeps the event until it
-        // can write again.
-        drop(log.sync());
+        log.sync()
     }
 
     /// Commits a transaction together with the event.
@@ -129,14 +150,21 @@ impl Activity {
         let details = Some(shorten::json(&details, EVENT_READ_BYTES));
         let names = self.resources.get(..EVENT_RESOURCES).unwrap_or(&self.resources);
 
+        // A tenant does not learn the operator's address, and would take the name `root` for its
+        // own root user.
+        let (operator, is_private) =
+            (OPERATOR.get().filter(|_| self.by_operator), self.account.is_empty());
+        let name = operator.map(|(name, _)| name.as_str());
+
         let event = Event {
             user_identity: Identity {
                 kind: Some(if self.by_operator { "Operator" } else { "AWSService" }),
-                user_name: OPERATOR.get().filter(|_| self.by_operator).map(String::as_str),
+                user_name: name.filter(|it| is_private || *it != "root"),
                 invoked_by: (!self.by_operator).then(|| format!("{}.amazonaws.com", self.service)),
                 ..Identity::default()
             },
             aws_region: &self.region,
+            source_ip: operator.and_then(|(_, source)| *source).filter(|_| is_private),
             error_code: self.error.as_ref().map(|_| "Failed".into()),
             error_message: self.error.as_ref().map(|text| shorten::text(text, EVENT_TEXT_BYTES)),
             service_event_details: details.clone().filter(|_| !self.by_operator),

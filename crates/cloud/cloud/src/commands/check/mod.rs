@@ -1,5 +1,7 @@
-//! `check`: the commands that verify the keys, the database's records, the policies and the trail.
+//! `check`: the commands that verify the keys, the database's records, the policies and the trail,
+//! and that search the events.
 
+mod events;
 mod keys;
 mod policies;
 mod records;
@@ -19,6 +21,8 @@ pub(crate) enum Action {
     Policies,
     /// Check the trail's signatures, and name each changed, missing or inserted file
     Trail(trail::CheckTrail),
+    /// Search the recent events of all front ends and accounts, newest first
+    Events(events::CheckEvents),
 }
 
 impl Configured<Action> {
@@ -29,6 +33,7 @@ impl Configured<Action> {
             Action::Records(check) => check.run(config_file),
             Action::Policies => policies::run(config_file),
             Action::Trail(check) => check.run(config_file),
+            Action::Events(check) => check.run(config_file),
         }
     }
 }

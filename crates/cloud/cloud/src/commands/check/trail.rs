@@ -29,12 +29,12 @@ pub(crate) struct CheckTrail {
     until: Option<Timestamp>,
 }
 
-fn parse_account(text: &str) -> Result<AccountId> {
+pub(super) fn parse_account(text: &str) -> Result<AccountId> {
     let is_valid = validate::is_account(text) || text == "operator";
     Ok(is_valid.then(|| AccountId::new(text)).ok_or("write twelve digits, or `operator`")?)
 }
 
-fn parse_time(text: &str) -> Result<Timestamp> {
+pub(super) fn parse_time(text: &str) -> Result<Timestamp> {
     Ok(Timestamp::parse(text).ok_or("write it as 2030-01-31 or 2030-01-31T12:00:00Z")?)
 }
 

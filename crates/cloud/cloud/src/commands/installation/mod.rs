@@ -1,5 +1,6 @@
 //! `installation`: the commands that create, seal, upgrade, hand over and stop an installation.
 
+mod accept_risk;
 mod create_credentials;
 mod finish_upgrade;
 mod hand_over;
@@ -24,6 +25,8 @@ pub(crate) enum Action {
     Seal(seal::SealHost),
     /// Unlock this host after a boot, with its passphrase or the recovery key
     Unseal(unseal::Unseal),
+    /// End the finding about an export of the credentials or a former passphrase on this host
+    AcceptRisk(accept_risk::AcceptRisk),
     /// Raise the feature level now instead of a day after an upgrade, which rules out a rollback
     FinishUpgrade,
     /// End all writes and prove that the store has them, ahead of a move; stop the front ends first
@@ -42,6 +45,7 @@ impl Configured<Action> {
             Action::CreateCredentials(create) => create.run(),
             Action::Seal(seal) => seal.run(config_file),
             Action::Unseal(unseal) => unseal.run(config_file),
+            Action::AcceptRisk(accept) => accept.run(config_file),
             Action::FinishUpgrade => finish_upgrade::run(config_file),
             Action::HandOver(hand_over) => hand_over.run(config_file),
             Action::StopHsms => stop_hsms::run(config_file),

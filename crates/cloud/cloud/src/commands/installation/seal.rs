@@ -46,6 +46,12 @@ pub(crate) struct SealHost {
     /// Only print the credentials in plaintext, for another host's --import
     #[arg(long, group = "mode")]
     export: bool,
+    /// Accept the risk of that export at once, with an event in your name
+    #[arg(long, requires = "export")]
+    accept: bool,
+    /// Only print the credentials' SHA-256 and FIPS mode, to compare hosts
+    #[arg(long, group = "mode")]
+    digest: bool,
     /// Take the credentials from standard input
     #[arg(long, group = "mode")]
     import: bool,
@@ -57,8 +63,12 @@ pub(crate) struct SealHost {
 impl SealHost {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         if self.export {
-            let credentials = transfer::export(&Config::load(config_file)?)?;
+            let credentials = transfer::export(&Config::load(config_file)?, self.accept)?;
             return Ok(std::io::stdout().write_all(&credentials)?);
+        }
+        if self.digest {
+            println!("{}", transfer::digest(&Config::load(config_file)?)?);
+            return Ok(());
         }
         if self.import {
             transfer::import(&Config::load(config_file)?)?;
@@ -131,7 +141,8 @@ impl SealHost {
             println!(
                 "The disk's free blocks and snapshots may keep the former seal, so anyone who knows the \
                  former passphrase and gets this disk can still read every key. To end that, move to a \
-                 new disk and destroy this one: see \"After a leak\" in the manual."
+                 new disk and destroy this one: see \"After a leak\" in the manual. The risk is \
+                 reported until then, or until you accept it."
             );
         }
         config.map(host::check_no_plaintext).transpose()?;
