@@ -33,7 +33,7 @@ def test_each_key_is_rotated_and_the_backup_is_drilled_and_restored(host):
     fetch = block(BACKUP, "cat /dev/shm/recovery-2.key")
     host.run_remotely(fetch)
     assert "cannot overwrite" in host.run_remotely(fetch, succeeds=False)
-    host.run_remotely(block(BACKUP, '"$SERVER" casemate-cloud backup drill').replace("recovery.key", "recovery-2.key"))
+    host.run_remotely(block(BACKUP, '"$SERVER" sudo casemate-cloud backup drill').replace("recovery.key", "recovery-2.key"))
     host.until("casemate-cloud status | grep 'Keys safe: yes'")
     host.assert_survives_theft()
 
