@@ -54,11 +54,9 @@ impl Credential {
     /// Seals a new passphrase.
     pub(super) fn generate(&self, pcrs: &str, output: &Output) -> Result {
         let passphrase = Secret::from_slice(files::random_secret().as_bytes());
-        match tpm::seal(&self.0, pcrs, passphrase.expose()) {
-            Ok(sealed) => self.store(&sealed, pcrs, output),
-            Err(error @ casemate_local::Error::TpmLibraries) => Err(error.into()),
-            Err(error) => Err(failed(format!("{error}\nWithout a TPM, use --passphrase-file."))),
-        }
+        let sealed = tpm::seal(&self.0, pcrs, passphrase.expose())
+            .map_err(|error| failed(format!("{error}\nWithout a TPM, use --passphrase-file.")))?;
+        self.store(&sealed, pcrs, output)
     }
 
     /// Seals a passphrase to the present values of `pcrs`.
