@@ -144,3 +144,45 @@ def test_beside_awss_client_the_tool_and_the_client_use_only_casemate_toml(machi
     machine.configure("cli", "former")
 
     assert machine.cfg("cli").read_bytes() == before and machine.reached("cli") == ("former", "")
+
+
+@pytest.mark.parametrize("is_by_tool", [False, True])
+@pytest.mark.parametrize("mistake", [('"enable": true', '"enable": false'), ('"servers"', '"server"')])
+def test_a_file_that_has_lost_its_servers_does_not_yield_to_casemate_toml(machine, is_by_tool, mistake):
+    configure_casemate(machine, "former")
+    (machine.configure if is_by_tool else machine.write)("cli", "latter")
+    machine.cfg("cli").write_text(machine.cfg("cli").read_text().replace(*mistake))
+
+    message = machine.error("cloudhsm-cli key list")
+
+    assert f"{ETC}/cloudhsm-cli.cfg and {machine.toml} disagree" in message and "no enabled HSM" in message, message
+    machine.configure("cli", "latter")
+    assert machine.reached("cli") == ("latter", "")
+
+
+@pytest.mark.parametrize(("option", "shown"), [("--token-label hsm1", ": hsm1\n"), ("--slot 7", "(0x7)")])
+def test_the_label_and_the_slot_of_casemate_toml_do_not_vanish_silently(machine, option, shown):
+    machine.configure("pkcs11", "former")
+    machine.cfg("pkcs11").write_text(machine.cfg("pkcs11").read_text().replace('"standalone": true', '"standalone": false'))
+    configure_casemate(machine, "former", option)
+    message = machine.error(machine.listing("pkcs11"))
+    assert f"{ETC}/cloudhsm-pkcs11.cfg and {machine.toml} disagree" in message and "labels or slots" in message, message
+
+    machine.configure("pkcs11", "former")
+
+    assert shown in machine.slots()
+
+
+@pytest.mark.parametrize("tool", ["configure-pkcs11", "casemate configure"])
+def test_the_next_cluster_keeps_its_label_when_the_first_is_removed(machine, clusters, tool):
+    for name, it in clusters.items():
+        machine.run(f"{tool} add-cluster --cluster-id cluster-{name} -a {it.host} --hsm-ca-cert {it.ca}")
+
+    machine.run(f"{tool} remove-cluster --cluster-id cluster-former")
+
+    assert ": cluster-latter\n" in machine.slots() and ": casemate\n" not in machine.slots()
+
+
+@pytest.mark.parametrize("line", ["cloudhsm-cli key list", "casemate cluster status", "configure-cli --log-type term"])
+def test_an_empty_variable_is_named(machine, line):
+    assert "CASEMATE_CONFIG is invalid: it is empty" in machine.error(line, CASEMATE_CONFIG="")

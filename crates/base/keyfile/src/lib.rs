@@ -25,4 +25,4 @@ pub use reader::{
     Identity, PrivateKey, Reader, parse_block, read_block, read_certificates, read_request,
     read_sole_certificate,
 };
-pub use text::{decode_stored_secret, decode_text, read_text, read_to_end};
+pub use text::{decode_stored_secret, decode_strictly, decode_text, read_text, read_to_end};

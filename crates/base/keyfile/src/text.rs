@@ -66,18 +66,24 @@ pub fn decode_stored_secret(bytes: &[u8]) -> Secret {
     unmarked.unwrap_or_else(|| decode_text(bytes))
 }
 
+/// Converts text that holds no secret.
+///
+/// # Errors
+/// If it is neither UTF-8 nor UTF-16 with a byte-order mark.
+pub fn decode_strictly(bytes: &[u8]) -> Result<String, Cause> {
+    let text = decode(bytes, UTF_8).and_then(|it| String::from_utf8(it.expose().to_vec()).ok());
+
+    // UTF-16 without a mark can be valid UTF-8, in which every second character is NUL.
+    let cause = "the text is neither UTF-8, nor UTF-16 with a byte-order mark";
+    text.filter(|it| !it.contains('\0')).ok_or_else(|| Cause::Format(cause.to_owned()))
+}
+
 /// Reads a text file that holds no secret.
 ///
 /// # Errors
 /// If it is unreadable, larger than 1 MiB, or neither UTF-8 nor UTF-16 with a byte-order mark.
 pub fn read_text(path: &Path) -> Result<String, Error> {
-    let decoded = decode(read(path)?.expose(), UTF_8);
-    let text = decoded.and_then(|it| String::from_utf8(it.expose().to_vec()).ok());
-
-    // UTF-16 without a mark can be valid UTF-8, in which every second character is NUL.
-    let cause = "the text is neither UTF-8, nor UTF-16 with a byte-order mark";
-    text.filter(|it| !it.contains('\0'))
-        .ok_or_else(|| Cause::Format(cause.to_owned()).at(path))
+    decode_strictly(read(path)?.expose()).map_err(|cause| cause.at(path))
 }
 
 #[cfg(test)]

@@ -96,6 +96,10 @@ pub(super) struct Choice {
 
 pub(super) fn find(caller: Caller) -> Result<Choice, ConfigError> {
     if let Some(path) = variable(VARIABLE) {
+        if path.is_empty() {
+            let cause = "it is empty: set it to a file, or unset it".to_owned();
+            return Err(ConfigError::Wrong { path: VARIABLE.to_owned(), cause });
+        }
         return Ok(Choice { path: path.into(), warning: None });
     }
 

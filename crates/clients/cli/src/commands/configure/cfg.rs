@@ -127,6 +127,7 @@ impl Cfg {
             edit.addresses = Some(document.addresses());
             edit.settings.pin = pin;
             edit.makes_standalone = true;
+            self.keep_token_of_toml(&mut edit.settings);
         }
         self.save(&edit, output)?;
         Ok(ca)
@@ -166,6 +167,17 @@ impl Cfg {
         document.set("cluster", "id", Some(pin.id));
         document.set("cluster", PIN, pin.key_sha256);
         document.pinned_in.clone_from(&toml.path);
+    }
+
+    /// Takes over the label and the slot by which programs have found the client's token so far,
+    /// before the file becomes standalone.
+    fn keep_token_of_toml(&self, new: &mut cloudhsm::Settings) {
+        let Some(toml) = self.toml.as_ref().filter(|_| !self.file.is_standalone()) else { return };
+        let own = self.file.settings().cloned().unwrap_or_default();
+
+        let label = toml.text("cluster", "token_label").map(str::to_owned);
+        new.token_label = new.token_label.take().or(own.token_label).or(label);
+        new.slot = new.slot.or(own.slot).or_else(|| toml.slot().map(i64::unsigned_abs));
     }
 
     /// Puts the cluster of `successor`, whose paths are absolute, in the place of the file's own.

@@ -11,7 +11,7 @@ mod settings;
 use std::path::{Path, PathBuf};
 
 use casemate_sdk::admin::Trust;
-use casemate_sdk::{CloudHsmClient, ConfigFile};
+use casemate_sdk::{CloudHsmClient, Config, ConfigFile};
 use clap::{Args, Parser, Subcommand};
 use serde_json::json;
 
@@ -154,7 +154,12 @@ impl Configure {
 /// Opens the default cluster's file: `--config`, `$CASEMATE_CONFIG` or `default`.
 fn open_main(option: Option<PathBuf>, default: Option<PathBuf>) -> Result<Document> {
     let is_option = option.is_some();
-    let path = option.or_else(|| variable("CASEMATE_CONFIG")).or(default);
+    let path = match option {
+        None if variable("CASEMATE_CONFIG").is_some() => {
+            Some(Config::path().map_err(casemate_sdk::Error::from)?)
+        }
+        option => option.or(default),
+    };
 
     let mut main = Document::open(&path.ok_or_else(|| usage("pass --config"))?)?;
     main.is_protected = !is_option && belongs_to_dev_cluster(&main.path);
@@ -256,6 +261,13 @@ fn remove(mut main: Document, cfg: Option<&Cfg>, id: &str, output: Output) -> Re
         (Some(successor), _) => {
             let successor = Document::open(successor)?;
             main.adopt(&successor)?;
+            // Otherwise the successor would get the default label, by which programs may still
+            // select the removed cluster.
+            if main.text("cluster", "token_label").is_none() {
+                let label = ConfigFile::further_token_label(&successor.path);
+                main.set("cluster", "token_label", Some(label));
+            }
+
             let name = successor.path.file_stem().and_then(|name| name.to_str());
             if name.is_some_and(|name| !main.has_id(name))
                 && main.text("cluster", "api_id").is_none()

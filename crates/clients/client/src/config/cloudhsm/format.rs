@@ -62,6 +62,8 @@ pub struct Entry {
     pub(super) index: usize,
     /// The usable servers.
     pub addresses: Vec<String>,
+    /// Whether `servers` is missing, as after a misspelling, or has a disabled server.
+    pub(super) hides_servers: bool,
     /// `cluster_id`.
     pub id: Option<String>,
     /// `hsm_ca_file`, or AWS's default.
@@ -148,7 +150,8 @@ impl Entry {
             return Err(members.wrong("an object with `servers`"));
         }
         let servers = members.member("servers");
-        let servers = if servers.value.is_null() { Vec::new() } else { servers.elements()? };
+        let is_missing = servers.value.is_null();
+        let servers = if is_missing { Vec::new() } else { servers.elements()? };
         let addresses = servers.iter().filter_map(|it| address(it).transpose());
 
         let file = |name: &str| members.member(name).file(directory);
@@ -157,6 +160,7 @@ impl Entry {
         Ok(Self {
             index,
             addresses: addresses.collect::<Result<_, _>>()?,
+            hides_servers: is_missing || servers.iter().any(|it| it.value["enable"] == false),
             id: id.filter(|it| !it.is_empty()).map(str::to_owned),
             ca: file("hsm_ca_file")?.unwrap_or_else(|| DEFAULT_CA.into()),
             identity: [file(certificate)?, file(key)?],

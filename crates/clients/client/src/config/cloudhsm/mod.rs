@@ -9,7 +9,7 @@ mod format;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use casemate_keyfile::decode_text;
+use casemate_keyfile::decode_strictly;
 
 pub use self::edit::Edit;
 pub use self::format::{Entry, Pin, Settings};
@@ -131,8 +131,9 @@ impl CloudHsmFile {
     }
 
     fn of(client: CloudHsmClient, bytes: Result<Vec<u8>, ConfigError>) -> Self {
-        let text = bytes.as_ref().map(|it| decode_text(it).expose().to_vec()).unwrap_or_default();
-        let parsed = match bytes {
+        let decoded = bytes.map(|it| decode_strictly(&it));
+        let text = decoded.iter().flatten().flat_map(|it| it.bytes()).collect::<Vec<_>>();
+        let parsed = match decoded {
             Err(ConfigError::Unreadable { cause, .. }) if cause.kind() == ErrorKind::NotFound => {
                 Ok(Parsed::default())
             }
@@ -140,6 +141,7 @@ impl CloudHsmFile {
                 Err(Fault::Unreadable(cause.kind(), cause.to_string()))
             }
             Err(error) => Err(Fault::Invalid(error.to_string())),
+            Ok(Err(cause)) => Err(Fault::Invalid(cause.to_string())),
             Ok(_) if text.trim_ascii().is_empty() => Ok(Parsed::default()),
             Ok(_) => serde_json::from_slice(&text)
                 .map_err(|error| error.to_string())
@@ -196,6 +198,14 @@ impl CloudHsmFile {
     #[must_use]
     pub fn cluster(&self) -> Option<&Entry> {
         self.entry().filter(|it| !it.addresses.is_empty())
+    }
+
+    /// Whether the file was meant for a cluster of its own, unlike AWS's template or a file with
+    /// only options. Such a file never yields to `casemate.toml`, even if it has no usable server.
+    pub(super) fn claims_cluster(&self) -> bool {
+        self.is_standalone()
+            || self.settings().is_some_and(|it| it.pin.is_some())
+            || self.entry().is_some_and(|it| it.hides_servers)
     }
 
     /// Why a file without a server is no configuration. `None` if it is missing, or has no cluster.
@@ -255,5 +265,27 @@ pub(super) mod tests {
 
     pub(in crate::config) fn file(text: &str) -> CloudHsmFile {
         CloudHsmFile::of(CloudHsmClient::Cli, Ok(text.into()))
+    }
+
+    #[test]
+    fn only_a_file_that_was_never_given_a_server_may_yield_to_casemate_toml() {
+        let pin = r#"{"settings": {"pin": {"id": "x", "addresses": ["a:1"]}}}"#;
+        for (members, own, is_claimed) in [
+            (r#"{"servers": []}"#, r#"{"settings": {"slot": 1}}"#, false),
+            (r#"{"servers": [{"hostname": "%%HSM_IP_ADDRESS%%"}]}"#, "null", false),
+            (r#"{"servers": [{"hostname": "a", "enable": false}]}"#, "null", true),
+            (r#"{"sevrers": [{"hostname": "a"}]}"#, "null", true),
+            (r#"{"servers": []}"#, r#"{"standalone": true}"#, true),
+            (r#"{"servers": []}"#, pin, true),
+        ] {
+            let text = format!(r#"{{"clusters": [{{"cluster": {members}}}], "casemate": {own}}}"#);
+            assert_eq!(file(&text).claims_cluster(), is_claimed, "{text}");
+        }
+    }
+
+    #[test]
+    fn utf16_without_a_mark_is_named() {
+        let refusal = file("{\0}\0").check().unwrap_err().to_string();
+        assert!(refusal.contains("byte-order mark"), "{refusal}");
     }
 }

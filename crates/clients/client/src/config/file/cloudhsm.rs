@@ -83,10 +83,11 @@ impl ConfigFile {
     pub fn find_with(cfg: &CloudHsmFile) -> Result<Self, ConfigError> {
         cfg.check()?;
         let Some(entry) = cfg.cluster() else {
-            return Self::find_for(cfg.client().caller()).map_err(|error| match error {
-                ConfigError::NotFound { .. } => cfg.lack().unwrap_or(error),
-                error => error,
-            });
+            return match Self::find_for(cfg.client().caller()) {
+                Ok(toml) if cfg.claims_cluster() => Err(conflict::no_server(cfg, &toml.path)),
+                Err(error @ ConfigError::NotFound { .. }) => Err(cfg.lack().unwrap_or(error)),
+                found => found,
+            };
         };
 
         let (path, client) = match Companion::find(cfg.client())? {

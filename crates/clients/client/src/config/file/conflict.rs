@@ -9,14 +9,15 @@ use casemate_keyfile::read_certificates;
 use serde_json::{Value, json};
 
 use super::cloudhsm::cluster_section;
-use super::{ClientSection, ClusterSection, ConfigFile};
-use crate::config::cloudhsm::{CloudHsmFile, Entry, Exclusion};
+use super::{ClientSection, ClusterSection, ConfigFile, DEFAULT_TOKEN_LABEL};
+use crate::config::cloudhsm::{CloudHsmClient, CloudHsmFile, Entry, Exclusion};
 use crate::config::error::ConfigError;
 use crate::config::settings::Trust;
 use crate::config::text::read;
 
 const OTHER_CLUSTER: &str = "they have no HSM in common";
 const OTHER_PIN: &str = "they do not pin the same cluster key";
+const OTHER_TOKEN: &str = "they give the token different labels or slots";
 
 /// What a client would lose if it used the cluster `after` instead of `before`.
 ///
@@ -64,6 +65,30 @@ fn refusal(cfg: &CloudHsmFile, toml: &Path, cause: &'static str, remedy: String)
     ConfigError::Conflict { cfg, toml, cause, remedy }
 }
 
+/// Refuses `toml` to a client whose `cfg` was meant for a cluster, but has no usable server.
+pub(super) fn no_server(cfg: &CloudHsmFile, toml: &Path) -> ConfigError {
+    let cause = "the first is for a cluster of its own, but its `servers` has no enabled HSM";
+    refusal(cfg, toml, cause, choice_by_address(cfg))
+}
+
+fn choice_by_address(cfg: &CloudHsmFile) -> String {
+    format!(
+        "To use the first, run `configure-{} -a ADDRESS`. To use the second, set CASEMATE_CONFIG to it, or delete the first",
+        cfg.client().name()
+    )
+}
+
+/// Whether programs would no longer find the token by the label or the slot that `toml` gave it.
+/// If `cfg_counted`, the values of `cfg` already replaced those of `toml`.
+fn moves_token(toml: &ClusterSection, cfg: &ClusterSection, cfg_counted: bool) -> bool {
+    let label = cfg.token_label.as_deref().unwrap_or(DEFAULT_TOKEN_LABEL);
+    let loses_label = toml.token_label.as_deref().is_some_and(|it| it != label);
+    let loses_slot = toml.slot.is_some_and(|it| it != cfg.slot.unwrap_or_default());
+
+    (loses_label && !(cfg_counted && cfg.token_label.is_some()))
+        || (loses_slot && !(cfg_counted && cfg.slot.is_some()))
+}
+
 /// Checks a client that is about to use `cfg`, and not the `cluster` of `toml`.
 pub(super) fn check_cfg(
     cfg: &CloudHsmFile,
@@ -75,15 +100,16 @@ pub(super) fn check_cfg(
         return Ok(());
     }
 
+    let own = cluster_section(cfg, entry);
+    let cfg_counted = cluster.addresses.is_empty() || had_precedence(cfg, entry, toml);
+
     // The pin of `toml` applied to any `.cfg` with one of its addresses.
-    let has_counted = entry.shares_hsm(&cluster.addresses)
-        || (!cluster.addresses.is_empty() && !had_precedence(cfg, entry, toml));
-    if let Some(cause) = loss(cluster, &cluster_section(cfg, entry)).filter(|_| has_counted) {
-        let remedy = format!(
-            "To use the first, run `configure-{} -a ADDRESS`. To use the second, set CASEMATE_CONFIG to it, or delete the first",
-            cfg.client().name()
-        );
-        return Err(refusal(cfg, toml, cause, remedy));
+    let pin_counted = !cfg_counted || entry.shares_hsm(&cluster.addresses);
+    if let Some(cause) = loss(cluster, &own).filter(|_| pin_counted) {
+        return Err(refusal(cfg, toml, cause, choice_by_address(cfg)));
+    }
+    if cfg.client() == CloudHsmClient::Pkcs11 && moves_token(cluster, &own, cfg_counted) {
+        return Err(refusal(cfg, toml, OTHER_TOKEN, choice_by_address(cfg)));
     }
 
     let directory = ConfigFile::further_directory(cfg.path());

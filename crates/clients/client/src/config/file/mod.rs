@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_keyfile::{Identity, Passphrase, Reader, decode_text};
+use casemate_keyfile::{Identity, Passphrase, Reader, decode_strictly};
 use casemate_protocol::limits;
 use hex::FromHex as _;
 use serde::Deserialize;
@@ -67,9 +67,8 @@ struct ClientSection {
 
 fn parse_toml<T: DeserializeOwned>(bytes: &[u8], path: &Path) -> Result<T, ConfigError> {
     let wrong = |cause: String| ConfigError::Wrong { path: path.display().to_string(), cause };
-    let text = decode_text(bytes);
-    let text = std::str::from_utf8(text.expose()).map_err(|error| wrong(error.to_string()))?;
-    casemate_config::parse(text).map_err(|error| wrong(error.to_string()))
+    let text = decode_strictly(bytes).map_err(|cause| wrong(cause.to_string()))?;
+    casemate_config::parse(&text).map_err(|error| wrong(error.to_string()))
 }
 
 #[derive(Default, Deserialize, PartialEq, Eq)]
@@ -197,11 +196,18 @@ impl ConfigFile {
     /// Returns the label that the PKCS#11 module gives this cluster's token when it reads the configuration `main`.
     #[must_use]
     pub fn token_label_under(&self, main: &Path) -> String {
-        let label = match &self.token_label {
-            Some(label) => label.into(),
+        match &self.token_label {
+            Some(label) => label.clone(),
             None if self.path == main => DEFAULT_TOKEN_LABEL.into(),
-            None => self.path.file_stem().unwrap_or_default().to_string_lossy(),
-        };
+            None => Self::further_token_label(&self.path),
+        }
+    }
+
+    /// Returns the label of a further cluster's token, if its file at `path` sets none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn further_token_label(path: &Path) -> String {
+        let label = path.file_stem().unwrap_or_default().to_string_lossy();
         let fitting = label.get(..label.floor_char_boundary(TOKEN_LABEL_BYTES));
         fitting.unwrap_or_default().trim_end_matches(' ').to_owned()
     }

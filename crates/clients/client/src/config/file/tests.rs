@@ -27,6 +27,8 @@ fn every_key_is_named_with_its_form() {
 fn errors_name_their_cause() {
     for (text, cause) in [
         ("", "missing field `cluster`"),
+        ("#\0\n\0", "byte-order mark"),
+        ("\0#\0\n", "byte-order mark"),
         ("[cluster]\naddresses = []", "names no HSM"),
         ("[cluster]\naddresses = ['', 'hsm1']", "hosts with their ports"),
         ("[cluster]\naddresses = ['a:1']\nport = 3", "port"),
