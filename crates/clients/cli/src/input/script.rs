@@ -48,12 +48,16 @@ fn read_line(input: &mut impl BufRead, decoder: &mut Decoder) -> Result<Option<Z
         } else if !line.ends_with('\n') {
             continue;
         }
-        if is_malformed {
+
+        // After either mistake, a comment would swallow the commands that follow it.
+        let text = line.trim_end_matches(['\r', '\n']);
+        if is_malformed || text.contains('\0') {
             return Err(failed("the input is neither UTF-8, nor UTF-16 with a byte-order mark"));
         }
-        return Ok(
-            (!line.is_empty()).then(|| line.trim_end_matches(['\r', '\n']).to_owned().into())
-        );
+        if text.contains('\r') {
+            return Err(failed("a line of the input ends with CR alone: use LF or CRLF"));
+        }
+        return Ok((!line.is_empty()).then(|| text.to_owned().into()));
     }
     Err(failed("a line of the input is longer than 1 MiB"))
 }
@@ -89,6 +93,13 @@ mod tests {
             assert_eq!(lines(input), [None, Some("a".to_owned())], "{input:x?}");
         }
         assert_eq!(lines(b"a\xc3"), [None]);
+    }
+
+    #[test]
+    fn a_comment_cannot_hide_the_rest_of_a_script() {
+        for input in ["# comment\rkey list\r", "#\0\r\0k\0", "#\0 \0c\0"] {
+            assert_eq!(lines(input.as_bytes()), [None], "{input:?}");
+        }
     }
 
     #[test]
