@@ -20,6 +20,23 @@ def test_init_refuses_a_name_that_no_client_would_accept(tmp_path):
         assert [it.name for it in tmp_path.iterdir()] == ["cloud.toml"]
 
 
+@pytest.mark.parametrize(
+    ("setting", "cause"),
+    [
+        ('database = "postgres://127.0.0.1:1/casemate?sslmod=disable"', "sslmod"),
+        ('database = "postgres://127.0.0.1:1/casemate?sslmode=of"', "sslmode"),
+        ('database_file = "absent"', "absent"),
+    ],
+)
+def test_init_refuses_a_bad_database_url_before_it_writes_a_key(tmp_path, setting, cause):
+    (tmp_path / "cloud.toml").write_text(f'listen = "127.0.0.1:1"\n{setting}\nhsms = {{ directory = "state", network = "127.0.128.0/17" }}\n')
+
+    refusal = run(BIN / "casemate-cloud", "installation", "init", "--trial", cwd=tmp_path, check=False).stderr
+
+    assert "nothing was created" in refusal and cause in refusal, refusal
+    assert [it.name for it in tmp_path.iterdir()] == ["cloud.toml"]
+
+
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a file system")
 def test_a_store_on_another_file_system_of_the_hsms_disk_is_not_safe(tmp_path):

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use casemate_backup::{Store, StoreConfig};
 use casemate_control_plane::{Creation, CredentialsFile};
+use casemate_database::Database;
 use casemate_installation::config::{Config, DriverKind};
 use casemate_installation::error::{Context as _, Exit, Result};
 use casemate_installation::recovery_key::{STANDARD_STREAM, in_store};
@@ -90,6 +91,10 @@ impl Init {
         tls::check_names(config)
             .context("nothing was created: `tls.names`")
             .exit(Exit::Configuration)?;
+        if config.sqlite_file().is_none() {
+            let checked = config.prepare_database_url().and_then(|it| Ok(Database::check_url(&it)?));
+            checked.context("nothing was created").exit(Exit::Configuration)?;
+        }
         if self.key.options().is_generated() {
             in_store::check_outside(config.backup.as_ref(), &self.recovery_key)?;
         }
