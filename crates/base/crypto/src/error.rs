@@ -35,6 +35,9 @@ pub enum Error {
     /// A self-test failed.
     #[error("the self-test of {0} failed: this machine must not be used")]
     SelfTest(&'static str),
+    /// The program's file does not match its stamp, or cannot be read.
+    #[error("the self-test of integrity failed: this machine must not be used")]
+    Integrity,
     /// The library could not do it: out of memory, or a fault of its own.
     #[error("the cryptographic library could not do it")]
     Library,

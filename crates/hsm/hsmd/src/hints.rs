@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::configuration::ConfigurationError;
+use crate::start::StartError;
 
 /// Adds the keys of the configuration at `path` that name what the message is about.
 pub(crate) fn with_keys(message: &str, path: &Path) -> String {
@@ -11,12 +12,18 @@ pub(crate) fn with_keys(message: &str, path: &Path) -> String {
     casemate_config::with_keys(message, text.as_deref().unwrap_or_default())
 }
 
-pub(crate) fn of_message(message: &str) -> Option<&'static str> {
-    if message.contains("the self-test of integrity failed") {
-        return Some(
+/// `chain` is the message of `error` with all its causes.
+pub(crate) fn of_start(error: &StartError, chain: &str) -> Option<&'static str> {
+    match error {
+        StartError::Claimed(error) => of_start(error, chain),
+        StartError::SelfTest(casemate_crypto::Error::Integrity) => Some(
             "the program's file has changed since it was packaged, or /proc is not mounted: install the package again",
-        );
+        ),
+        _ => of_message(chain),
     }
+}
+
+fn of_message(message: &str) -> Option<&'static str> {
     // `EACCES`
     if message.contains("(os error 13)") {
         return Some(

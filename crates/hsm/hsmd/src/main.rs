@@ -190,7 +190,7 @@ fn main() -> ExitCode {
             if !reseal {
                 tracing::error!("{chain}");
             }
-            report(&hints::with_keys(&chain, &path), hints::of_message(&chain));
+            report(&hints::with_keys(&chain, &path), hints::of_start(&error, &chain));
             ExitCode::from(StartError::exit_code(&error))
         }
     }

@@ -49,13 +49,13 @@ pub fn run() -> Result<(), Error> {
 /// Runs a server's pre-operational tests: the known answers, then the integrity of its program if that was ever stamped.
 ///
 /// # Errors
-/// [`Error::SelfTest`] names the test that failed.
+/// [`Error::Integrity`], or [`Error::SelfTest`] with the known answer that failed.
 pub fn run_at_start() -> Result<Integrity, Error> {
     run()?;
     if integrity::needs_stamp() {
         let program = integrity::program().map(|file| PROGRAM.get_or_init(|| Mutex::new(file)));
         if !record(INTEGRITY, program.is_ok_and(is_intact)) {
-            return Err(Error::SelfTest(INTEGRITY));
+            return Err(Error::Integrity);
         }
     }
     Ok(integrity())

@@ -255,7 +255,10 @@ impl Api {
             Box::pin(events.record_rejection(&self.iam, signed, operation, origin, error)).await;
         }
         let caller = match caller.inspect_err(|error| self.monitor.reads.count(error.status)) {
-            Err(error) if self.is_dev => return Err(dev_hints::of_authentication(error)),
+            Err(error) if self.is_dev => {
+                let is_current = signature.check_time(origin.time).is_ok();
+                return Err(dev_hints::of_authentication(error, is_current));
+            }
             caller => caller?,
         };
 

@@ -10,10 +10,10 @@ fn with_hint(error: Error, hint: &str) -> Error {
     Error { message: format!("{} {hint}", error.message), ..error }
 }
 
-/// Adds a hint if the access key is unknown or the secret is wrong.
-pub(super) fn of_authentication(error: Error) -> Error {
-    let has_wrong_secret =
-        error.code == Code::InvalidSignatureException && error.message.contains("we calculated");
+/// Adds a hint if the access key is unknown or the secret is wrong. A signature that is not
+/// `is_current` has the same code as one by a wrong secret.
+pub(super) fn of_authentication(error: Error, is_current: bool) -> Error {
+    let has_wrong_secret = error.code == Code::InvalidSignatureException && is_current;
     if error.code != Code::UnrecognizedClientException && !has_wrong_secret {
         return error;
     }
@@ -36,4 +36,20 @@ pub(super) fn of_call(error: Error, body: &[u8], account: &str) -> Error {
          CASEMATE_DEV_ACCOUNT_ID=000000000000."
     );
     with_hint(error, &hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_wrong_credentials_get_the_hint() {
+        let has_hint =
+            |code, is_current| !of_authentication(Error::new(code, ""), is_current).message.is_empty();
+
+        assert!(has_hint(Code::UnrecognizedClientException, true));
+        assert!(has_hint(Code::InvalidSignatureException, true));
+        assert!(!has_hint(Code::InvalidSignatureException, false));
+        assert!(!has_hint(Code::ExpiredTokenException, true));
+    }
 }
