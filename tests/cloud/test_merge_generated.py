@@ -109,6 +109,24 @@ def test_a_repeated_merge_does_not_decide_the_conflict_of_a_key_whose_store_is_g
     assert kms.list_keys()["Keys"] == []
 
 
+def shared_value(facts, name):
+    """What all regions of a key have in common in the member `name`."""
+    values = [json.loads(it) for member, it in facts if member == name]
+    return [it["PrimaryKey"] for it in values] if name == "MultiRegionConfiguration" else values
+
+
+def shared_values_in_conflict(merged, key, states, reasons):
+    """The members in which a region follows another region, whose conflict keeps the database's value instead of the lost one."""
+    names = set()
+    for identity, kept in states[3].items():
+        if identity.endswith(f":key/{key}") and any(("record", it) in kept for it in reasons):
+            for name in SHARED_BY_REGIONS:
+                lost, current, result = (shared_value(it.get(identity, ()), name) for it in states[1:])
+                if lost != current == result == shared_value(merged, name):
+                    names.add(name)
+    return names
+
+
 def assert_both_histories_hold(states, conflicts, shipped):
     """Outside a conflict, the result has what either history added, and nothing that either removed. `shipped` is the last state that both backups have."""
     # A conflict that only asks for a review must not change the result.
@@ -129,9 +147,9 @@ def assert_both_histories_hold(states, conflicts, shipped):
         relatives = [identity.split("/")[-1], *(json.loads(it) for name, it in merged if name == "CustomKeyStoreId")]
         if ":key/" in identity and any(it in touched for it in relatives):
             wrong = {it for it in wrong if it[0] not in COMBINED}
-        # All regions of a key share its rotation and its primary, so they follow one region's conflict.
-        if ":key/mrk-" in identity and any(it.endswith(relatives[0]) for it in reasons):
-            wrong = {it for it in wrong if it[0] not in SHARED_BY_REGIONS}
+        if ":key/mrk-" in identity:
+            followed = shared_values_in_conflict(merged, relatives[0], states, reasons)
+            wrong = {it for it in wrong if it[0] not in followed}
         assert not wrong, "\n".join(map(str, [identity, *(sorted(it & wrong) for it in (base, lost, current, merged))]))
 
 

@@ -143,6 +143,39 @@ def test_a_primary_region_is_a_conflict_unless_only_one_history_is_known_to_have
     assert [primary(it) for it in keys] == [1, 0, 1, 0, 1, 1]
 
 
+def test_a_replica_that_both_histories_created_undoes_no_change_of_the_rotation(cloud, catch_up):
+    account, regions = cloud.create_account(), ["us-east-1", "us-west-2"]
+    kms, clients = account.kms, [account.client("kms", it) for it in regions]
+    # The period in days that the lost history and the database set. 0 disables the rotation.
+    changes = [(0, None), (None, 0), (200, None), (None, 200), (200, 300)]
+    keys = [create(kms, MultiRegion=True).split("/")[1] for _ in changes]
+    for key in keys:
+        kms.enable_key_rotation(KeyId=key, RotationPeriodInDays=100)
+    wait_until_shipped(cloud)
+
+    def change(phase):
+        for key, days in zip(keys, changes, strict=True):
+            if days[phase]:
+                kms.enable_key_rotation(KeyId=key, RotationPeriodInDays=days[phase])
+            elif days[phase] == 0:
+                kms.disable_key_rotation(KeyId=key)
+            kms.replicate_key(KeyId=key, ReplicaRegion=regions[1])
+
+    def current():
+        # The first revision after the fork is always in doubt.
+        cloud.create_account()
+        wait_until_numbered(cloud)
+        change(1)
+
+    def periods():
+        return [{it.get_key_rotation_status(KeyId=key).get("RotationPeriodInDays", 0) for it in clients} for key in keys]
+
+    merge_histories(cloud, catch_up, lambda: None, lambda: change(0), current)
+    assert periods() == [{0}, {0}, {200}, {200}, {300}]
+    take_lost(cloud)
+    assert periods() == [{0}, {0}, {200}, {200}, {200}]
+
+
 def test_a_key_store_that_only_one_history_has_disconnected_is_a_conflict(cloud, catch_up):
     kms = cloud.create_account().kms
     reconnected, disconnected, renamed = stores = [connected_store(kms, URL, f"/{it}", FIRST) for it in "abc"]

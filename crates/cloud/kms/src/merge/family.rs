@@ -108,6 +108,29 @@ fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>, calls: &InterimCalls) 
     key.result.clone().map_or(Ok(()), |it| save(draft, it))
 }
 
+/// The region whose rotation and material the others follow.
+///
+/// It is preferably a region that both histories have, because its merged key has the material of
+/// both. Of those, only a region with a reliable base shows which history changed the rotation.
+fn model(keys: &[Merged<Key>]) -> Option<&Key> {
+    let rank = |it: &&Merged<Key>| {
+        let versions = [&it.result, &it.lost, &it.current, &it.base].map(Option::is_some);
+        (versions, !it.is_ambiguous)
+    };
+    keys.iter().max_by_key(rank)?.result.as_ref()
+}
+
+/// Gives each region that the base lacks the merged rotation. Such a replica only copied its
+/// rotation, so neither of its versions may undo a change that one history made to the key.
+fn share_rotation(keys: &mut [Merged<Key>]) {
+    let Some(model) = model(keys) else { return };
+    let (region, rotation) = (model.region.clone(), model.rotation);
+
+    for key in keys.iter_mut().filter(|it| it.base.is_none()) {
+        key.adjust(|it| it.rotation = if it.region == region { it.rotation } else { rotation });
+    }
+}
+
 /// Gives all regions of a multi-Region key the replicas and the rotations of both histories.
 /// `primary` is `None` if only one history has the key.
 fn unite_regions(
@@ -116,12 +139,7 @@ fn unite_regions(
     primary: Option<Region>,
     now: UnixMillis,
 ) -> Result<()> {
-    // The model is preferably a region that both histories have, because its merged key has the
-    // material of both.
-    let shared = keys
-        .iter()
-        .max_by_key(|it| (it.result.is_some(), it.lost.is_some(), it.current.is_some()));
-    let Some(Merged { result: Some(model), .. }) = shared else { return Ok(()) };
+    let Some(model) = model(keys) else { return Ok(()) };
     let Some(regions) = &model.regions else { return Ok(()) };
     let primary = primary.unwrap_or_else(|| regions.primary.clone());
 
@@ -220,6 +238,7 @@ fn plan_grant(
 pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls, now: UnixMillis) -> Result<()> {
     let mut keys = draft.merge::<Key>(&KEY)?;
     let primary = primary::merge(&mut keys);
+    share_rotation(&mut keys);
     keys.iter_mut().try_for_each(|it| plan_key(draft, it, calls))?;
     unite_regions(draft, &keys, primary, now)?;
     draft.merge(&ALIAS)?.into_iter().try_for_each(|it| plan_alias(draft, it))?;
