@@ -83,6 +83,34 @@ def test_a_server_that_replicates_in_both_directions_stays_marked():
 
 
 @pytest.mark.parametrize("old_server", ["same", "another"])
+def test_a_mark_that_names_only_a_url_gets_its_server_or_is_reported(old_server):
+    """Every mark by release 0.8.0 has this form."""
+    with MemoryS3(delay=0) as old, MemoryS3(delay=0) as new:
+        former = (new if old_server == "same" else old).table("backup") | {"url": "s3://backup/old"}
+        present = new.table("backup") | {"url": "s3://backup/new"}
+        with Cloud(backup=former) as cloud:
+            wait_until_shipped(cloud)
+            cloud.command("backup", "move", "--to", present["url"])
+            assert moves(old) + moves(new) == 1
+
+            use(cloud, present)
+            if old_server == "another":
+                wait_for(lambda: "has its `[backup]` table" in text(cloud), lambda: text(cloud))
+                assert status(cloud)["claims"]["safe"]["answer"] != "yes"
+                cloud.settings["backup"] = former
+                cloud.front_end.configure()
+                cloud.command("backup", "move", "--to", present["url"])
+            wait_for(lambda: moves(old) + moves(new) == 2, lambda: text(cloud) + logs(cloud))
+            wait_for_ids(cloud)
+
+            empty(cloud, "machine")
+            cloud.settings["backup"] = former
+            assert f"has moved to {present['url']} at {new.endpoint}" in restore(cloud, check=False).stderr
+            cloud.settings["backup"] = present
+            restore(cloud)
+
+
+@pytest.mark.parametrize("old_server", ["same", "another"])
 def test_after_a_rollback_the_successors_url_on_another_server_is_not_taken_for_the_successor(old_server):
     with MemoryS3(delay=0) as old, MemoryS3(delay=0) as new, MemoryS3(delay=0) as wrong:
         former = (new if old_server == "same" else old).table("backup") | {"url": "s3://backup/old"}
