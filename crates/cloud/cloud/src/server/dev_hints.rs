@@ -44,8 +44,9 @@ mod tests {
 
     #[test]
     fn only_wrong_credentials_get_the_hint() {
-        let has_hint =
-            |code, is_current| !of_authentication(Error::new(code, ""), is_current).message.is_empty();
+        let has_hint = |code, is_current| {
+            !of_authentication(Error::new(code, ""), is_current).message.is_empty()
+        };
 
         assert!(has_hint(Code::UnrecognizedClientException, true));
         assert!(has_hint(Code::InvalidSignatureException, true));

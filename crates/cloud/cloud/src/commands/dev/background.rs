@@ -71,7 +71,8 @@ fn wait_until_serving(
 ) -> Result<()> {
     while server.as_mut().map(Child::try_wait).transpose()?.flatten().is_none() {
         if TcpStream::connect_timeout(&backend.config.listen, CONNECT_TIMEOUT).is_ok()
-            && socket::ask(&backend.config)?.is_some_and(|seen| casemate_health::Report::of(&seen).is_healthy())
+            && socket::ask(&backend.config)?
+                .is_some_and(|seen| casemate_health::Report::of(&seen).is_healthy())
             && backend.installation.service_access.wait_until_ready(Duration::ZERO).is_ok()
         {
             return Ok(());

@@ -92,7 +92,8 @@ impl Init {
             .context("nothing was created: `tls.names`")
             .exit(Exit::Configuration)?;
         if config.sqlite_file().is_none() {
-            let checked = config.prepare_database_url().and_then(|it| Ok(Database::check_url(&it)?));
+            let checked =
+                config.prepare_database_url().and_then(|it| Ok(Database::check_url(&it)?));
             checked.context("nothing was created").exit(Exit::Configuration)?;
         }
         if self.key.options().is_generated() {

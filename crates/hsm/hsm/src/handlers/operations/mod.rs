@@ -299,9 +299,9 @@ fn operation_error(error: casemate_crypto::Error, row: &MechanismRow) -> Error {
         }
         casemate_crypto::Error::Decryption => Error::EncryptedDataInvalid,
         casemate_crypto::Error::Signature => Error::SignatureInvalid,
-        casemate_crypto::Error::Pairwise | casemate_crypto::Error::Integrity | casemate_crypto::Error::SelfTest(_) => {
-            Error::SelfTestFailed
-        }
+        casemate_crypto::Error::Pairwise
+        | casemate_crypto::Error::Integrity
+        | casemate_crypto::Error::SelfTest(_) => Error::SelfTestFailed,
         casemate_crypto::Error::Library => Error::Internal,
     }
 }

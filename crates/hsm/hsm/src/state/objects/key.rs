@@ -66,9 +66,9 @@ pub(crate) fn key_error(error: casemate_crypto::Error) -> Error {
     match error {
         casemate_crypto::Error::KeyLength => Error::KeySizeRange,
         casemate_crypto::Error::PublicKeyInvalid => Error::PublicKeyInvalid,
-        casemate_crypto::Error::SelfTest(_) | casemate_crypto::Error::Integrity | casemate_crypto::Error::Pairwise => {
-            Error::SelfTestFailed
-        }
+        casemate_crypto::Error::SelfTest(_)
+        | casemate_crypto::Error::Integrity
+        | casemate_crypto::Error::Pairwise => Error::SelfTestFailed,
         casemate_crypto::Error::Library => Error::Internal,
         casemate_crypto::Error::KeyInvalid
         | casemate_crypto::Error::DataLength
