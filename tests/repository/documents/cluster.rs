@@ -3,10 +3,12 @@
 use crate::documents::blocks::{Block, read_blocks};
 
 /// Each such page, with the number of HSMs that it needs.
-const PAGES: [(&str, u8); 10] = [
+const PAGES: [(&str, u8); 12] = [
     ("docs/operate/audit.md", 3),
     ("docs/operate/certificates.md", 1),
     ("docs/operate/cluster-backup.md", 3),
+    ("docs/operate/quorum.md", 1),
+    ("docs/operate/root-ca.md", 1),
     ("docs/operate/several-hsms.md", 3),
     ("docs/operate/upgrade.md", 1),
     ("docs/operate/users.md", 1),
