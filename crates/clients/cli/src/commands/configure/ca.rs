@@ -50,11 +50,8 @@ impl Ca {
     }
 
     /// Adds to a failed verification which file was used, because the user may not have named it.
-    pub(super) fn explain(&self, error: CliError) -> CliError {
-        if !error.to_string().contains("not signed by the CA") {
-            return error;
-        }
-        error.with_hint(format!(
+    pub(super) fn explain(&self, error: impl Into<CliError>) -> CliError {
+        error.into().with_hint(format!(
             "the CA was read from {}; name another with --hsm-ca-cert",
             self.path.display()
         ))

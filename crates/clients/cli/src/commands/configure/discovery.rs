@@ -5,11 +5,12 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_sdk::admin::{Admin, ClusterIdentity, Trust};
+use casemate_sdk::admin::{Admin, AdminError, ClientError, ClusterIdentity, Trust};
 use casemate_sdk::{ClientIdentity, Config};
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::ca::Ca;
 use crate::error::{Result, failed};
 
 const CLIENT_PORT: u16 = 2223;
@@ -73,11 +74,11 @@ impl Api {
     }
 
     /// Contacts no HSM, so it also works from outside the cluster's VPC. The cluster's identity is
-    /// known only with the CA's certificates, `anchors`.
+    /// known only once the CA's file is there.
     pub(super) fn look_up(
         &self,
         id: &str,
-        anchors: Option<&[Vec<u8>]>,
+        ca: &Ca,
     ) -> Result<(Option<ClusterIdentity>, Vec<String>)> {
         let cluster = self.describe(id)?;
         let chain = cluster["Certificates"]["ClusterCertificate"].as_str();
@@ -86,8 +87,9 @@ impl Api {
                 "{id} is not initialized yet: sign its certificate request, and call InitializeCluster"
             ))
         })?;
-        let identity = anchors.map(|it| ClusterIdentity::verified(chain, &it.concat())).transpose();
-        let identity = identity.map_err(|cause| failed(format!("{id}: {cause}")))?;
+        let identity =
+            ca.anchors().map(|it| ClusterIdentity::verified(chain, &it.concat())).transpose();
+        let identity = identity.map_err(|cause| ca.explain(failed(format!("{id}: {cause}"))))?;
         let hsms = cluster["Hsms"].as_array().into_iter().flatten();
         let serving = hsms.filter(|hsm| hsm["State"] == "ACTIVE" || hsm["State"] == "DEGRADED");
         let addresses: Vec<_> =
@@ -108,14 +110,21 @@ pub(super) fn is_reachable(addresses: &[String]) -> bool {
 /// Asks an HSM which cluster it belongs to, and then has it prove that under the customer's CA.
 pub(super) fn identify(
     addresses: &[String],
-    anchors: &[Vec<u8>],
+    ca: &Ca,
     identity: Option<ClientIdentity>,
 ) -> Result<ClusterIdentity> {
     let (addresses, identity) = (addresses.into(), identity.map(Arc::new));
     let config = Config { addresses, identity, ..Config::uninitialized("") }.for_command();
     let cluster = Admin::connect(config.clone()).status()?.id;
+
+    let anchors = ca.anchors().unwrap_or_default();
     let trust = Some(Trust { cluster, ca: anchors.concat(), key_sha256: None });
-    let key = Admin::connect(Config { trust, ..config }).status()?.key_sha256.try_into().ok();
+    let key = match Admin::connect(Config { trust, ..config }).status() {
+        Err(error @ AdminError::Client(ClientError::Untrusted { .. })) => {
+            return Err(ca.explain(error));
+        }
+        status => status?.key_sha256.try_into().ok(),
+    };
     Ok(ClusterIdentity {
         cluster,
         key_sha256: key.ok_or_else(|| failed("the HSM reports no key"))?,

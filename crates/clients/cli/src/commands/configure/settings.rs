@@ -179,14 +179,12 @@ impl Settings {
 
         let ca = Ca::choose(self.hsm_ca_cert.as_deref(), document)?;
         let (identity, addresses) = match (id, ca.anchors()) {
-            (Some(id), anchors) if given.is_empty() => {
-                self.api.look_up(id, anchors).map_err(|error| ca.explain(error))?
-            }
-            (_, Some(anchors)) if is_reachable(&given) => {
+            (Some(id), _) if given.is_empty() => self.api.look_up(id, &ca)?,
+            (_, Some(_)) if is_reachable(&given) => {
                 let client = client_identity(document)?;
                 let found =
-                    output.waiting("waiting for the cluster", || identify(&given, anchors, client));
-                (Some(found.map_err(|error| ca.explain(error))?), given)
+                    output.waiting("waiting for the cluster", || identify(&given, &ca, client));
+                (Some(found?), given)
             }
             _ => (None, given),
         };

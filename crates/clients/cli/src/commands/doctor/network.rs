@@ -4,7 +4,6 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
-use casemate_client::PEER_PORT;
 use casemate_sdk::Config;
 use casemate_sdk::admin::{Admin, AdminError, ClientError, ClusterStatus, Lifecycle};
 
@@ -68,15 +67,17 @@ fn probe(config: &Config, address: &str) -> Probe {
             let finding = Check::Connection.ok(format!("{address} is an HSM of {}", status.id));
             result(finding, true, Some(&status))
         }
-        Err(AdminError::Client(ClientError::Untrusted { cause, .. })) if cause == PEER_PORT => {
-            let message = format!("{address} is the port on which HSMs reach each other");
-            let fix =
-                "put the HSM's port for clients, which is usually 2223, into `cluster.addresses`";
-            result(Check::Connection.failed(message, fix), false, None)
-        }
         Err(AdminError::Client(ClientError::Untrusted { cause, .. })) => {
-            // The unauthenticated status needs no secret, and only selects the advice.
-            let claimed = Admin::connect(Config { trust: None, ..config.clone() }).status().ok();
+            // The unauthenticated status needs no secret, and only selects the advice. A client
+            // that trusts every server refuses only a peer port.
+            let claimed = Admin::connect(Config { trust: None, ..config.clone() }).status();
+            if let Err(AdminError::Client(ClientError::Untrusted { .. })) = claimed {
+                let message = format!("{address} is the port on which HSMs reach each other");
+                let fix = "put the HSM's port for clients, which is usually 2223, into `cluster.addresses`";
+                return result(Check::Connection.failed(message, fix), false, None);
+            }
+
+            let claimed = claimed.ok();
             let message = format!("{address} is not trusted: {cause}");
             let finding = Check::Certificates.failed(message, trust_fix(&config, claimed.as_ref()));
             result(finding, false, claimed.as_ref())
