@@ -77,11 +77,11 @@ impl Pending {
 }
 
 /// Compresses the lines and empties their buffers.
-fn pack_all(accounts: &mut Lines, span: Duration) -> std::io::Result<Packed> {
+fn pack_all(accounts: &mut Lines) -> std::io::Result<Packed> {
     let (mut all, seed) = (Packed::default(), ids::uuid());
     accounts.retain(|_, lines| !lines.is_empty());
     accounts.values_mut().try_for_each(|lines| {
-        batches::pack_spanning(lines, &seed, span).map(|Packed { changes, others }| {
+        batches::pack_spanning(lines, &seed, batches::SPAN).map(|Packed { changes, others }| {
             all.changes.extend(changes);
             all.others.extend(others);
             clear_for_reuse(lines);
@@ -203,12 +203,9 @@ impl EventHistory {
         let mut unpublished = self.unpublished.lock().await;
         self.store(&mut unpublished).await?;
 
-        // Release 0.6 takes an event's time from its batch, which is inexact if the batch spans
-        // several seconds. So batches span seconds only when the load has delayed publishing.
-        let span = if self.pending().seconds > 1 { batches::SPAN } else { Duration::ZERO };
         let mut lines = take(&mut self.pending());
         if !lines.is_empty() {
-            let pack = move || (pack_all(&mut lines, span), lines);
+            let pack = move || (pack_all(&mut lines), lines);
             let packed;
             (packed, lines) = tokio::task::spawn_blocking(pack).await.map_err(Error::internal)?;
             *unpublished = packed.map_err(Error::internal)?;
