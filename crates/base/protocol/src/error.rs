@@ -292,7 +292,7 @@ pub enum Error {
     #[error("the key's attribute {} does not permit this", attribute(*.0))]
     KeyFunctionNotPermitted(u64),
     #[error(
-        "the size of the key is out of range for its type; a generic secret has at most 1,024 bytes"
+        "the size of the key is out of range for its type; a generated RSA key has 2,048 to 4,096 bits in steps of 256, and a generic secret at most 1,024 bytes"
     )]
     KeySizeRange,
     #[error("the key is not extractable (CKA_EXTRACTABLE is false)")]
