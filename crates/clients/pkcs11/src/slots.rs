@@ -63,10 +63,9 @@ impl Slots {
             files.push(file.map_err(|cause| problems.push(cause.to_string())).ok());
         }
         let complete = problems.is_empty();
-        // A broken file leaves a gap, so that the other slots keep their ids.
-        let wanted: Vec<_> = files.iter().map(|file| file.as_ref()?.slot).collect();
+        let ids = ConfigFile::slot_ids(&files);
         let mut slots: Vec<Slot> = Vec::new();
-        for (file, id) in files.into_iter().zip(assign_ids(&wanted)) {
+        for (file, id) in files.into_iter().zip(ids) {
             let Some(file) = file else { continue };
             let is_free = |id: &ck::CK_SLOT_ID| slots.iter().all(|slot| slot.id != *id);
             let path = file.path.display();
@@ -79,30 +78,5 @@ impl Slots {
             }
         }
         Self { main, slots, problems, complete }
-    }
-}
-
-/// Gives each file its configured id, or else the next id after its predecessor's that is not claimed.
-fn assign_ids(configured: &[Option<u64>]) -> Vec<u64> {
-    let mut ids: Vec<u64> = Vec::new();
-    for own in configured {
-        let next = ids.last().map_or(0, |last| last.saturating_add(1));
-        let is_free = |id: &u64| !configured.contains(&Some(*id)) && !ids.contains(id);
-        let id = own.or_else(|| (next..=u64::MAX).find(is_free));
-        ids.push(id.unwrap_or(next));
-    }
-    ids
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ids_count_up_from_the_previous_one_and_skip_those_in_use() {
-        assert_eq!(assign_ids(&[None, None, None]), [0, 1, 2]);
-        assert_eq!(assign_ids(&[Some(1), None, None]), [1, 2, 3]);
-        assert_eq!(assign_ids(&[None, None, Some(1)]), [0, 2, 1]);
-        assert_eq!(assign_ids(&[None, None, Some(0), None]), [1, 2, 0, 3]);
     }
 }

@@ -5,6 +5,7 @@ mod error;
 mod file;
 mod search;
 mod settings;
+mod slots;
 mod text;
 
 pub use cloudhsm::CloudHsmClient;
