@@ -179,3 +179,19 @@ def test_a_uri_names_the_new_key_and_the_pin_can_be_typed(openssl):
 
     assert "private-key" in casemate(f"key list --filter attr.label=named-{openssl} attr.id=0x01")
     assert "exists already" in openssl(command, check=False).stderr
+
+
+def test_a_new_key_takes_its_pin_from_passin(openssl):
+    Path("pin").write_text(f"{PIN}\na second line\n")
+    command = f"req -newkey ED25519 {REQUEST}"
+    for option, naming in itertools.product([f"-passin pass:{PIN}", "-passin env:OTHER", "-passin=file:pin"], openssl.namings):
+        openssl(f"{command} {option}", naming, CLOUDHSM_PIN=None, OTHER=PIN)
+        assert Path("key").read_text().startswith(REFERENCE)
+    run(f"bash -c '{openssl.program} {command} -provider casemate -passin fd:3 3<pin'")
+
+    failed = openssl(f"{command} -passin stdin", check=False, data=f"{PIN}\n", CLOUDHSM_PIN=None)
+    assert failed.returncode == 1 and "already read this -passin" in failed.stderr
+
+
+def test_a_wrong_size_names_the_sizes_of_rsa(openssl):
+    assert "RSA key has 2,048 to 4,096 bits" in openssl("genrsa 1024", check=False).stderr

@@ -3,10 +3,12 @@
 import itertools
 import os
 import re
+import socket
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
-from tools import CHECKOUT, CLUSTER, KEYS, OPENSSLS, PIN, casemate, generate, run
+from tools import CHECKOUT, CLUSTER, KEYS, OPENSSLS, PIN, REFERENCE, casemate, generate, run
 
 DIGESTS = ["sha1", "sha224", "sha256", "sha384", "sha512", "sha3-224", "sha3-256", "sha3-384", "sha3-512"]
 PSS = "-sigopt rsa_padding_mode:pss"
@@ -99,6 +101,22 @@ def test_an_error_names_its_cause(openssl, keys):
         assert failed.returncode == 1 and cause in failed.stderr, failed.stderr
 
 
+@pytest.mark.parametrize("kind", ["rsa", "p256"])
+def test_a_format_that_cannot_hold_a_reference_fails_with_that_cause(openssl, keys, kind):
+    key, own_command = keys / f"{kind}.key", "rsa" if kind == "rsa" else "ec"
+    certify(openssl, key)
+    commands = ["pkcs8 -topk8 -nocrypt", "pkcs8 -topk8 -passout pass:a-passphrase", "pkey -outform DER", f"{own_command} -outform DER"]
+    commands += ["rsa -outform PVK -pvk-none", "rsa -outform MSBLOB"] if kind == "rsa" else []
+    for command in [f"pkcs12 -export -inkey {key} -in crt -passout pass:a-passphrase", *(f"{it} -in {key}" for it in commands)]:
+        failed = openssl(command, check=False)
+        assert (failed.returncode, failed.stdout) == (1, "") and "cannot leave the HSM" in failed.stderr, f"{command}: {failed.stderr}"
+
+    for command in ("pkey", own_command):
+        assert openssl(f"{command} -in {key}").stdout.startswith(REFERENCE)
+    openssl(f"pkey -in {key} -pubout -outform DER -out public.der")
+    assert openssl.in_software("pkey -pubin -inform DER -in public.der").stdout == (keys / f"{kind}.pub").read_text()
+
+
 def test_a_certificate_beside_a_reference_needs_no_login(openssl, keys):
     certify(openssl, keys / "p256.key")
     Path("both").write_text((keys / "p256.key").read_text() + Path("crt").read_text())
@@ -145,6 +163,18 @@ def test_the_sample_loads_the_provider_into_python(keys):
     run(f'/usr/bin/python3 -c "{program}"', OPENSSL_CONF=CHECKOUT / "packaging/examples/openssl-casemate.cnf", CASEMATE_PIN=PIN)
 
 
+def test_python_and_curl_show_why_a_key_cannot_be_loaded(load_fault):
+    key, variables, cause = load_fault
+    variables |= {"OPENSSL_CONF": CHECKOUT / "packaging/examples/openssl-casemate.cnf"}
+    program = f"import ssl; ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain('crt', '{key}')"
+    failed = run(f'/usr/bin/python3 -c "{program}"', check=False, **variables)
+    assert cause in failed.stderr and "ssl.SSLError" in failed.stderr, failed.stderr
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        failed = run(f"curl --noproxy * --max-time 60 --cert crt --key {key} https://127.0.0.1:{listener.getsockname()[1]}", check=False, **variables)
+    assert failed.returncode == 58 and cause in failed.stderr, failed.stderr
+
+
 @pytest.fixture(scope="module")
 def fips_cluster():
     directory = CLUSTER.with_name("fips")
@@ -165,7 +195,7 @@ def test_a_fips_cluster_does_all_that_it_allows(openssl, fips_cluster):
     assert "FIPS" in openssl("dgst -sha1 -sign key message", check=False, **fips_cluster).stderr
 
 
-def test_a_reference_selects_its_own_cluster(keys, fips_cluster):
+def test_a_reference_and_a_slot_of_the_pkcs11_module_select_their_own_cluster(keys, fips_cluster):
     generate("p256", "p256", ".", **fips_cluster)
     Path("casemate.d").mkdir()
     for source, copy in ((CLUSTER / "casemate.toml", "casemate.toml"), (fips_cluster["CASEMATE_CONFIG"], "casemate.d/second.toml")):
@@ -174,3 +204,15 @@ def test_a_reference_selects_its_own_cluster(keys, fips_cluster):
     for directory in (keys, Path()):
         OPENSSLS[0](f"dgst -sign {directory}/p256.key -out signature message", CASEMATE_CONFIG="casemate.toml")
         OPENSSLS[0].in_software(f"dgst -verify {directory}/p256.pub -signature signature message")
+
+    # A broken file keeps its slot's id.
+    Path("casemate.d/broken.toml").write_text("broken")
+    listed = run(f"pkcs11-tool --module {os.environ['MODULE']} --show-info --list-slots", CASEMATE_CONFIG="casemate.toml").stdout
+    library, version = re.search(r"Library +(.*) \(ver (.*)\)", listed).groups()
+    slots = re.findall(r"Slot \d+ \((\w+)\): (.*)", listed)
+    assert [int(number, 16) for number, _ in slots] == [0, 2]
+    for (number, description), directory in zip(slots, (keys, Path()), strict=True):
+        slot = f"slot-id={int(number, 16)};slot-description={quote(description)};library-description={quote(library)};library-version={version}"
+        public = OPENSSLS[0](f"pkey -pubout -in pkcs11:{slot};object=p256", CASEMATE_CONFIG="casemate.toml").stdout
+        assert public == (directory / "p256.pub").read_text()
+    assert "no configured cluster" in OPENSSLS[0]("pkey -in pkcs11:slot-id=1;object=p256", check=False, CASEMATE_CONFIG="casemate.toml").stderr

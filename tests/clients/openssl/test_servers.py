@@ -5,6 +5,7 @@ Each server's workers run as another user, who cannot read the cluster's configu
 
 import contextlib
 import os
+import re
 import signal
 import socket
 import ssl
@@ -14,7 +15,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tools import CHECKOUT, CLUSTER, OPENSSLS, PIN, run
+from tools import CHECKOUT, CLUSTER, OPENSSLS, PIN, casemate, generate, run
 
 SYSTEM = OPENSSLS[0]
 ANSWER = r"hello from the HSM\n"
@@ -104,11 +105,16 @@ def shake(openssl, port, options=""):
 
 
 def certify(openssl, key):
-    Path("server.key").write_text(key.read_text())
     naming = openssl.namings[-1]
-    openssl("req -new -key server.key -subj /CN=localhost -out server.csr", naming)
-    openssl("x509 -req -days 365 -in server.csr -signkey server.key -out server.crt", naming)
-    Path("server-combined.pem").write_text(Path("server.crt").read_text() + key.read_text())
+    openssl(f"req -new -key {key} -subj /CN=localhost -out server.csr", naming)
+    openssl(f"x509 -req -days 365 -in server.csr -signkey {key} -out server.crt", naming)
+    write_server_files(key, Path("server.crt"))
+
+
+def write_server_files(key, certificate):
+    Path("server.key").write_text(key.read_text())
+    Path("server.crt").write_text(certificate.read_text())
+    Path("server-combined.pem").write_text(certificate.read_text() + key.read_text())
 
 
 @contextlib.contextmanager
@@ -121,17 +127,21 @@ def started(line, **variables):
             os.killpg(server.pid, signal.SIGKILL)
 
 
-@contextlib.contextmanager
-def serving(name, tmp_path, documents, **variables):
+def configure(name, tmp_path, documents):
+    """Returns the server's command, its variables, its port and the signal that reloads it."""
     template, lines, command, reload = SERVERS[name]
     port, values = free_port(), {"directory": tmp_path, "answer": ANSWER, "documents": documents}
     Path("empty").mkdir()
     Path("conf").write_text(template.format(lines=lines, port=port, **values))
     Path("openssl.cnf").write_text(PROVIDER)
-    if "provider" in name:
-        variables["OPENSSL_CONF"] = str(tmp_path / "openssl.cnf")
+    variables = {"OPENSSL_CONF": str(tmp_path / "openssl.cnf")} if "provider" in name else {}
+    return command.format(**values), variables, port, reload
 
-    with started(command.format(**values), **variables) as server:
+
+@contextlib.contextmanager
+def serving(name, tmp_path, documents, **variables):
+    command, own_variables, port, reload = configure(name, tmp_path, documents)
+    with started(command, **own_variables, **variables) as server:
         wait_for(lambda: shake(SYSTEM, port))
         yield server, port, reload
 
@@ -184,6 +194,27 @@ def test_no_handshake_fails(name, kind, keys, tmp_path, documents):
 
     assert {line.split(maxsplit=2)[2] for line in handshakes.read_text().splitlines()} == {"TLSv1.2 ok", "TLSv1.3 ok"}
     assert ("insecure-fork-wanted" in Path("log").read_text()) == name.endswith("without-threads")
+
+
+@pytest.mark.parametrize("name", ["nginx-engine", "nginx-provider", "apache", "haproxy"])
+def test_a_server_that_cannot_load_its_key_shows_the_cause(name, load_fault, tmp_path, documents):
+    key, variables, cause = load_fault
+    write_server_files(key, Path("crt"))
+    command, own_variables, _, _ = configure(name, tmp_path, documents)
+    Path("log").touch()
+
+    failed = run(command, check=False, **own_variables, **variables)
+    assert failed.returncode and cause in failed.stderr + Path("log").read_text(), failed.stderr
+
+
+@pytest.mark.parametrize("name", ["apache", "haproxy-async"])
+def test_a_server_whose_key_is_deleted_logs_the_cause(name, tmp_path, documents):
+    generate("p256", f"deleted-{name}", tmp_path)
+    certify(SYSTEM, tmp_path / f"deleted-{name}.key")
+    with serving(name, tmp_path, documents) as (_, port, _):
+        casemate(f"key delete --filter attr.label=deleted-{name} attr.class=private-key")
+        assert not shake(SYSTEM, port)
+    assert re.search(r"cannot use a key cause=.+ key=.*object=deleted", Path("log").read_text())
 
 
 @pytest.mark.parametrize("name", ["nginx-engine", "apache"])

@@ -101,6 +101,51 @@ static void a_short_buffer_is_not_overrun(EVP_PKEY *key) {
     free(signature);
 }
 
+/* OpenSSL 3.0 lets a program sign one whole message after another in a context. Later releases refuse the second. */
+static void a_second_message_is_not_appended(struct pair *pair) {
+    EVP_MD_CTX *signing = EVP_MD_CTX_new(), *verifying = EVP_MD_CTX_new();
+    CHECK(EVP_DigestSignInit(signing, NULL, NULL, NULL, pair->private_half) == 1);
+    for (int round = 0; round < 2; round++) {
+        unsigned char signature[BYTES_MAX];
+        size_t length = sizeof signature;
+        bool has_signed = EVP_DigestSign(signing, signature, &length, MESSAGE, sizeof MESSAGE) == 1;
+        CHECK(has_signed || round > 0);
+        CHECK(EVP_DigestVerifyInit(verifying, NULL, NULL, NULL, pair->public_half) == 1);
+        CHECK(!has_signed || EVP_DigestVerify(verifying, signature, length, MESSAGE, sizeof MESSAGE) == 1);
+    }
+    ERR_clear_error();
+    EVP_MD_CTX_free(signing);
+    EVP_MD_CTX_free(verifying);
+}
+
+static struct pollfd descriptor_of(ASYNC_WAIT_CTX *wait) {
+    size_t count = 0;
+    struct pollfd answer = {.events = POLLIN};
+    CHECK(ASYNC_WAIT_CTX_get_all_fds(wait, NULL, &count) && count == 1);
+    CHECK(ASYNC_WAIT_CTX_get_all_fds(wait, &answer.fd, &count));
+    return answer;
+}
+
+/* A job that is never resumed leaks OpenSSL's objects, so this runs in a child. */
+static void an_abandoned_job_leaves_no_answer(struct pair *pair) {
+    EVP_PKEY *other_key = generate("EC", "pkcs11:object=abandoned");
+    struct pair other = {other_key, other_key};
+    ASYNC_JOB *abandoned = NULL, *job = NULL;
+    ASYNC_WAIT_CTX *wait = ASYNC_WAIT_CTX_new();
+    int result = 0, status;
+    CHECK(ASYNC_start_job(&abandoned, wait, &result, signs, &other, sizeof other) == ASYNC_PAUSE);
+    struct pollfd answer = descriptor_of(wait);
+    CHECK(poll(&answer, 1, TIMEOUT_MS) == 1);
+
+    while ((status = ASYNC_start_job(&job, wait, &result, signs, pair, sizeof *pair)) == ASYNC_PAUSE) CHECK(poll(&answer, 1, TIMEOUT_MS) == 1);
+    CHECK(status == ASYNC_FINISH && result == 1);
+
+    /* The worker answers after the wait context has been freed. */
+    CHECK(ASYNC_start_job(&job, wait, &result, signs, pair, sizeof *pair) == ASYNC_PAUSE);
+    ASYNC_WAIT_CTX_free(wait);
+    CHECK(signs(pair));
+}
+
 /* All jobs are paused at once, and each has its answer when its descriptor is readable. */
 static void jobs_pause(struct pair *pair) {
     ASYNC_JOB *jobs[JOBS] = {};
@@ -111,10 +156,8 @@ static void jobs_pause(struct pair *pair) {
     for (int round = 0; round < 2; round++) {
         for (int at = 0; at < JOBS; at++) CHECK(ASYNC_start_job(&jobs[at], waits[at], &result, signs, pair, sizeof *pair) == ASYNC_PAUSE);
         for (int at = 0; at < JOBS; at++) {
-            size_t count = 0;
-            struct pollfd answer = {.events = POLLIN};
-            CHECK(ASYNC_WAIT_CTX_get_all_fds(waits[at], NULL, &count) && count == 1);
-            CHECK(ASYNC_WAIT_CTX_get_all_fds(waits[at], &answer.fd, &count) && poll(&answer, 1, TIMEOUT_MS) == 1);
+            struct pollfd answer = descriptor_of(waits[at]);
+            CHECK(poll(&answer, 1, TIMEOUT_MS) == 1);
             CHECK(ASYNC_start_job(&jobs[at], waits[at], &result, signs, pair, sizeof *pair) == ASYNC_FINISH && result == 1);
             CHECK(poll(&answer, 1, 0) == 0);
         }
@@ -154,9 +197,11 @@ static void uses(const char *algorithm) {
 
     threads_share_a_key(&pair);
     a_short_buffer_is_not_overrun(generated);
+    if (!strcmp(algorithm, "ED25519")) a_second_message_is_not_appended(&pair);
     jobs_pause(&pair);
     in_child(jobs_pause, &pair);
     in_child(a_job_blocks_without_threads, &pair);
+    in_child(an_abandoned_job_leaves_no_answer, &pair);
     in_child(rereads, &pair);
 
     EVP_PKEY_free(pair.private_half);

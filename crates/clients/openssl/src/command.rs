@@ -126,6 +126,11 @@ fn type_of_new_key(value: &str) -> &str {
     }
 }
 
+/// The value of the last `-passin`.
+pub(crate) fn passin(arguments: &[String]) -> Option<&str> {
+    Options::new(arguments).values("-passin").last()
+}
+
 /// What a refused command prints.
 pub(crate) fn refusal(cause: &str, provider: &str) -> String {
     format!(

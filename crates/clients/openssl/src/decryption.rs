@@ -8,6 +8,7 @@ use casemate_sdk::{Buffer, Mechanism, MechanismType, Oaep, Parameters};
 use crate::digest::{Digest, SHA_1};
 use crate::error::{Error, Result};
 use crate::key::Key;
+use crate::operation::Operation;
 use crate::parameters::{Padding, Value};
 use crate::public_key::PublicKey;
 
@@ -25,8 +26,8 @@ pub(crate) struct Decryption {
     tls_versions: [Option<u16>; 2],
 }
 
-impl Decryption {
-    pub(crate) fn new(key: Arc<Key>) -> Self {
+impl Operation for Decryption {
+    fn new(key: Arc<Key>) -> Self {
         Self {
             key,
             padding: Padding::Pkcs1,
@@ -37,7 +38,7 @@ impl Decryption {
         }
     }
 
-    pub(crate) fn output_bytes_max(&self) -> usize {
+    fn output_bytes_max(&self) -> usize {
         if self.padding == Padding::Tls {
             PREMASTER_BYTES
         } else {
@@ -45,7 +46,7 @@ impl Decryption {
         }
     }
 
-    pub(crate) fn set(&mut self, name: &str, value: &Value) -> Result<()> {
+    fn set(&mut self, name: &str, value: &Value) -> Result<()> {
         const PADDINGS: [Padding; 4] = [Padding::Pkcs1, Padding::Oaep, Padding::None, Padding::Tls];
         match name {
             "pad-mode" => self.padding = Padding::parse(value, &PADDINGS)?,
@@ -59,15 +60,17 @@ impl Decryption {
         Ok(())
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<Value> {
-        match name {
+    fn get(&self, name: &str) -> Result<Option<Value>> {
+        Ok(match name {
             "pad-mode" => Some(self.padding.value()),
             "digest" => Some(Value::text(self.digest.name())),
             "mgf1-digest" => Some(Value::text(self.mgf().name())),
             _ => None,
-        }
+        })
     }
+}
 
+impl Decryption {
     fn mgf(&self) -> &'static Digest {
         self.mgf.unwrap_or(self.digest)
     }

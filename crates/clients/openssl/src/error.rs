@@ -12,7 +12,7 @@ pub(crate) enum Error {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(
-        "no configured cluster has the key's token and serial number: write its reference again"
+        "no configured cluster has the token, serial number and slot that the key's URI names: correct the URI, or write its reference again"
     )]
     NoCluster,
     #[error("the key file is a reference: {0}")]
@@ -23,6 +23,10 @@ pub(crate) enum Error {
     PinForm,
     #[error("cannot read the PIN: {0}")]
     PinFile(casemate_keyfile::Error),
+    #[error(
+        "`openssl` has already read this -passin, so a new key needs pass:, env: or a regular file"
+    )]
+    PinConsumed,
     #[error("{user} cannot log in: {cause}")]
     Login { user: String, cause: Refusal },
     #[error(transparent)]
@@ -39,6 +43,10 @@ pub(crate) enum Error {
     KeyExists,
     #[error("the key has no private half")]
     PublicOnly,
+    #[error(
+        "the private key cannot leave the HSM, and this format cannot hold a reference to it: use a PEM file, as `openssl pkey` writes it"
+    )]
+    NotExtractable,
     #[error("{0} is not supported with a key in the HSM")]
     Unsupported(String),
     #[error("{0}")]
@@ -78,9 +86,10 @@ impl Error {
         match self {
             Self::Config(_) | Self::NoCluster | Self::Unreachable(_) => 1,
             Self::NoPin(_) | Self::PinForm | Self::PinFile(_) | Self::Login { .. } => 2,
+            Self::PinConsumed => 2,
             Self::Uri(_) | Self::CorruptReference | Self::NoKey { .. } | Self::AmbiguousKey(_) => 3,
             Self::KeyExists | Self::PublicOnly | Self::Unsupported(_) | Self::Argument(_) => 4,
-            Self::Crypto(_) => 4,
+            Self::NotExtractable | Self::Crypto(_) => 4,
             Self::Signature => 5,
             Self::Hsm(_) => 6,
             Self::Der(_) | Self::System(_) | Self::Panic => 7,

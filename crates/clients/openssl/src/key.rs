@@ -87,7 +87,7 @@ impl Key {
         };
         let key = Self { public, private };
         if let Err(cause) = key.find() {
-            tracing::error!(%cause, "the key file is a reference, and its key cannot be used");
+            crate::log::announce(&cause);
         }
         key
     }
@@ -101,13 +101,15 @@ impl Key {
         Ok(&self.find()?.1.uri)
     }
 
-    /// Uses the private half.
+    /// Uses the private half. A failure is logged, because a server may report only that a handshake has failed.
     pub(crate) fn call(
         &self,
         operation: impl Fn(&Client, &Object) -> casemate_sdk::Result<Buffer>,
     ) -> Result<Buffer> {
-        let (account, stored) = self.find()?;
-        account.with(|client| operation(client, &stored.object))
+        let (account, stored) =
+            self.find().inspect_err(|cause| tracing::error!(%cause, "cannot use a key"))?;
+        let outcome = account.with(|client| operation(client, &stored.object));
+        outcome.inspect_err(|cause| tracing::error!(%cause, key = stored.uri, "cannot use a key"))
     }
 
     fn find(&self) -> Result<(&Account, &Stored)> {

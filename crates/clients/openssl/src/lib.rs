@@ -27,6 +27,7 @@ mod generation;
 mod key;
 mod log;
 mod name;
+mod operation;
 mod parameters;
 mod public_key;
 mod reference;

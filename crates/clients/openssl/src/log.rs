@@ -9,6 +9,7 @@ use casemate_log::{Lines, Log, Sink};
 use casemate_sdk::ConfigFile;
 use tracing::Level;
 
+use crate::error::Error;
 use crate::ffi::PerProcess;
 
 /// The log file of the first configuration, which forked children use too.
@@ -47,6 +48,16 @@ pub(crate) fn start(file: &ConfigFile) {
     if let Some(warning) = &file.warning {
         tracing::warn!("{warning}");
     }
+}
+
+/// Says why a key cannot be loaded, also on standard error if the log is a file or has not started. Most programs
+/// show only one entry of OpenSSL's error stack, which is not ours.
+pub(crate) fn announce(cause: &Error) {
+    if let Some(Some(_)) = FILE.get() {
+        tracing::error!(%cause, "cannot load a key");
+    }
+    let line = format!("casemate: cannot load a key: {cause}\n");
+    casemate_log::diagnostics().append(line.into());
 }
 
 pub(crate) fn resume() {

@@ -13,6 +13,7 @@ use crate::asn1;
 use crate::digest::{Digest, SHA_1, SHA_256};
 use crate::error::{Error, Result};
 use crate::key::Key;
+use crate::operation::Operation;
 use crate::parameters::{Padding, Value};
 use crate::public_key::{Algorithm, PublicKey, ec_key};
 
@@ -54,9 +55,9 @@ pub(crate) struct Signing {
     message: Message,
 }
 
-impl Signing {
+impl Operation for Signing {
     /// For an input that the caller has hashed.
-    pub(crate) const fn new(key: Arc<Key>) -> Self {
+    fn new(key: Arc<Key>) -> Self {
         Self {
             key,
             digest: None,
@@ -68,6 +69,54 @@ impl Signing {
         }
     }
 
+    fn output_bytes_max(&self) -> usize {
+        self.key.public.output_bytes_max()
+    }
+
+    /// OpenSSL lets a provider ignore unknown parameters, so those that would change the signature are refused.
+    fn set(&mut self, name: &str, value: &Value) -> Result<()> {
+        let is_ml_dsa = matches!(self.key.public, PublicKey::MlDsa(..));
+        match name {
+            "digest" => {
+                let digest = Some(Digest::named(value.as_text()?)?);
+                if matches!(self.message, Message::Hashed(_)) && digest != self.digest {
+                    return Err(Error::Argument("the digest of a begun message cannot change"));
+                }
+                self.digest = digest;
+            }
+            "mgf1-digest" => self.mgf = Some(Digest::named(value.as_text()?)?),
+            "pad-mode" => {
+                self.padding =
+                    Padding::parse(value, &[Padding::Pkcs1, Padding::Pss, Padding::None])?;
+            }
+            "saltlen" => self.salt = value.as_named(&SALTS)?,
+            "context-string" if is_ml_dsa => self.context = value.as_bytes()?.to_vec(),
+            "context-string" if value.as_bytes()?.is_empty() => {}
+            "instance" if value.as_text()?.eq_ignore_ascii_case("Ed25519") => {}
+            "nonce-type" | "deterministic" | "mu" if value.as_integer()? == 0 => {}
+            "message-encoding" if value.as_integer()? == 1 => {}
+            "context-string" | "instance" | "nonce-type" | "deterministic" | "mu"
+            | "message-encoding" => return Err(Error::unsupported(format!("this {name}"))),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Value>> {
+        Ok(match name {
+            "algorithm-id" => Some(Value::Bytes(self.algorithm_identifier()?)),
+            "digest" => self.digest.map(|it| Value::text(it.name())),
+            "mgf1-digest" => self.mgf.or(self.digest).map(|it| Value::text(it.name())),
+            "pad-mode" => Some(self.padding.value()),
+            // Releases before 3.0.8 do not know the default's name.
+            "saltlen" if self.salt == SALT_DEFAULT => Some(Value::named(SALT_OF_DIGEST, &SALTS)),
+            "saltlen" => Some(Value::named(self.salt, &SALTS)),
+            _ => None,
+        })
+    }
+}
+
+impl Signing {
     /// Begins a streamed message.
     pub(crate) fn begin(&mut self, digest: Option<&str>) -> Result<()> {
         let digest = digest.filter(|name| !name.is_empty()).map(Digest::named).transpose()?;
@@ -100,52 +149,6 @@ impl Signing {
             Message::Hashed(hasher) => hasher.clone().finish().as_ref().to_vec(),
             Message::Whole(whole) => whole.clone(),
         }
-    }
-
-    pub(crate) fn output_bytes_max(&self) -> usize {
-        self.key.public.output_bytes_max()
-    }
-
-    /// OpenSSL lets a provider ignore unknown parameters, so those that would change the signature are refused.
-    pub(crate) fn set(&mut self, name: &str, value: &Value) -> Result<()> {
-        let is_ml_dsa = matches!(self.key.public, PublicKey::MlDsa(..));
-        match name {
-            "digest" => {
-                let digest = Some(Digest::named(value.as_text()?)?);
-                if matches!(self.message, Message::Hashed(_)) && digest != self.digest {
-                    return Err(Error::Argument("the digest of a begun message cannot change"));
-                }
-                self.digest = digest;
-            }
-            "mgf1-digest" => self.mgf = Some(Digest::named(value.as_text()?)?),
-            "pad-mode" => {
-                self.padding =
-                    Padding::parse(value, &[Padding::Pkcs1, Padding::Pss, Padding::None])?;
-            }
-            "saltlen" => self.salt = value.as_named(&SALTS)?,
-            "context-string" if is_ml_dsa => self.context = value.as_bytes()?.to_vec(),
-            "context-string" if value.as_bytes()?.is_empty() => {}
-            "instance" if value.as_text()?.eq_ignore_ascii_case("Ed25519") => {}
-            "nonce-type" | "deterministic" | "mu" if value.as_integer()? == 0 => {}
-            "message-encoding" if value.as_integer()? == 1 => {}
-            "context-string" | "instance" | "nonce-type" | "deterministic" | "mu"
-            | "message-encoding" => return Err(Error::unsupported(format!("this {name}"))),
-            _ => {}
-        }
-        Ok(())
-    }
-
-    pub(crate) fn get(&self, name: &str) -> Result<Option<Value>> {
-        Ok(match name {
-            "algorithm-id" => Some(Value::Bytes(self.algorithm_identifier()?)),
-            "digest" => self.digest.map(|it| Value::text(it.name())),
-            "mgf1-digest" => self.mgf.or(self.digest).map(|it| Value::text(it.name())),
-            "pad-mode" => Some(self.padding.value()),
-            // Releases before 3.0.8 do not know the default's name.
-            "saltlen" if self.salt == SALT_DEFAULT => Some(Value::named(SALT_OF_DIGEST, &SALTS)),
-            "saltlen" => Some(Value::named(self.salt, &SALTS)),
-            _ => None,
-        })
     }
 
     fn required_digest(&self) -> Result<&'static Digest> {

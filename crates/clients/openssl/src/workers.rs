@@ -23,7 +23,7 @@ struct Pool {
 
 #[derive(Default)]
 struct State {
-    /// Has at most one task for each paused job.
+    /// Has one task for each paused job. The task of an abandoned job ends as soon as it starts.
     queue: VecDeque<Task>,
     threads: usize,
     idle: usize,

@@ -58,34 +58,39 @@ pub(super) const unsafe fn bytes<'a>(data: *const u8, length: usize) -> &'a [u8]
     if data.is_null() { &[] } else { unsafe { std::slice::from_raw_parts(data, length) } }
 }
 
-/// An output buffer, or null if the caller asks for the size that it needs.
-#[repr(transparent)]
-pub(super) struct Output(*mut u8);
+/// An output buffer, which is null if the caller asks for the size that it needs.
+pub(super) struct Output<'a> {
+    buffer: *mut u8,
+    length: &'a mut usize,
+    room: usize,
+}
 
-impl Output {
-    /// Answers a question for the size with `bytes_max`, and otherwise writes what `make` returns.
-    ///
+impl<'a> Output<'a> {
     /// # Safety
-    /// A buffer that is not null has `room` writable bytes.
-    pub(super) unsafe fn fill<T: AsRef<[u8]>>(
+    /// A buffer that is not null has `room` writable bytes for `'a`.
+    pub(super) const unsafe fn new(buffer: *mut u8, length: &'a mut usize, room: usize) -> Self {
+        Self { buffer, length, room }
+    }
+
+    /// Answers a question for the size with `bytes_max`, and otherwise writes what `make` returns.
+    pub(super) fn fill<T: AsRef<[u8]>>(
         self,
-        (length, room): (&mut usize, usize),
         bytes_max: usize,
         make: impl FnOnce() -> Result<T>,
     ) -> Result<()> {
-        if self.0.is_null() {
-            *length = bytes_max;
+        if self.buffer.is_null() {
+            *self.length = bytes_max;
             return Ok(());
         }
 
         let made = make()?;
         let made = made.as_ref();
-        if made.len() > room {
+        if made.len() > self.room {
             return Err(Error::Argument("the output buffer is too small"));
         }
-        // SAFETY: the caller's contract, and the check above.
-        unsafe { self.0.copy_from_nonoverlapping(made.as_ptr(), made.len()) };
-        *length = made.len();
+        // SAFETY: the contract of `new`, and the check above.
+        unsafe { self.buffer.copy_from_nonoverlapping(made.as_ptr(), made.len()) };
+        *self.length = made.len();
         Ok(())
     }
 }

@@ -1,115 +1,46 @@
 //! `provider-asym_cipher(7)`.
 
-use std::ffi::c_int;
+use std::ffi::c_void;
 
-use super::abi::{Output, bytes, dispatch};
-use super::keymgmt::KeyData;
-use super::params::{Param, Params, Questions, described};
+use super::abi::dispatch;
+use super::context::{self, conversion};
+use super::params::{Param, described};
 use super::provider::{Offer, Provider};
 use crate::decryption::Decryption;
-use crate::error::{Error, Result};
 
 pub(super) const OFFER: Offer = (
     c"RSA",
     "",
     dispatch![
-        1 => new,
-        2 => init,
+        1 => context::new::<Decryption>,
+        2 => context::init::<Decryption>,
         3 => encrypt,
-        4 => init,
+        4 => context::init::<Decryption>,
         5 => decrypt,
-        6 => free,
-        7 => duplicate,
-        8 => get_params,
+        6 => context::free::<Decryption>,
+        7 => context::duplicate::<Decryption>,
+        8 => context::get_params::<Decryption>,
         9 => gettable_params,
-        10 => set_params,
+        10 => context::set_params::<Decryption>,
         11 => settable_params,
     ],
 );
 
-#[derive(Clone)]
-struct Context {
-    provider: &'static Provider,
-    decryption: Option<Decryption>,
-}
+conversion!(encrypt, Decryption, |provider, decryption, input| {
+    provider.with_stack(|| decryption.encrypt(input))
+});
 
-impl Context {
-    fn run(&mut self, action: impl FnOnce(&Provider, &mut Decryption) -> Result<()>) -> c_int {
-        let Self { provider, decryption } = self;
-        provider.status(|| {
-            action(provider, decryption.as_mut().ok_or(Error::Argument("no key is set"))?)
-        })
-    }
-}
+conversion!(decrypt, Decryption, |provider, decryption, input| {
+    provider.wait_for(decryption.decrypt(input.to_vec()))
+});
 
-extern "C" fn new(provider: &'static Provider) -> Box<Context> {
-    Box::new(Context { provider, decryption: None })
-}
-
-extern "C" fn free(_context: Option<Box<Context>>) {}
-
-extern "C" fn duplicate(context: &Context) -> Box<Context> {
-    Box::new(context.clone())
-}
-
-extern "C" fn init(context: &mut Context, data: &KeyData, params: Params<'_>) -> c_int {
-    context.decryption = data.key().ok().map(Decryption::new);
-    set_params(context, params)
-}
-
-unsafe extern "C" fn encrypt(
-    context: &mut Context,
-    output: Output,
-    length: &mut usize,
-    room: usize,
-    input: *const u8,
-    input_length: usize,
-) -> c_int {
-    // SAFETY: OpenSSL passes a buffer with its length.
-    let input = unsafe { bytes(input, input_length) };
-    context.run(|provider, decryption| {
-        let make = || provider.with_stack(|| decryption.encrypt(input));
-        // SAFETY: OpenSSL passes a buffer with its size.
-        unsafe { output.fill((length, room), decryption.output_bytes_max(), make) }
-    })
-}
-
-unsafe extern "C" fn decrypt(
-    context: &mut Context,
-    output: Output,
-    length: &mut usize,
-    room: usize,
-    input: *const u8,
-    input_length: usize,
-) -> c_int {
-    // SAFETY: OpenSSL passes a buffer with its length.
-    let input = unsafe { bytes(input, input_length) };
-    context.run(|provider, decryption| {
-        let make = || provider.wait_for(decryption.decrypt(input.to_vec()));
-        // SAFETY: OpenSSL passes a buffer with its size.
-        unsafe { output.fill((length, room), decryption.output_bytes_max(), make) }
-    })
-}
-
-extern "C" fn gettable_params(_context: Option<&Context>, _provider: &Provider) -> *const Param {
+extern "C" fn gettable_params(_context: *const c_void, _provider: &Provider) -> *const Param {
     described![c"pad-mode": TEXT, c"digest": TEXT, c"mgf1-digest": TEXT]
 }
 
-extern "C" fn get_params(context: &Context, questions: Questions<'_>) -> c_int {
-    let Context { provider, decryption: Some(decryption) } = context else { return 0 };
-    provider
-        .attempt(|| questions.answer(|name| Ok(decryption.get(name))))
-        .unwrap_or(false)
-        .into()
-}
-
-extern "C" fn settable_params(_context: Option<&Context>, _provider: &Provider) -> *const Param {
+extern "C" fn settable_params(_context: *const c_void, _provider: &Provider) -> *const Param {
     described![
         c"pad-mode": TEXT, c"digest": TEXT, c"mgf1-digest": TEXT, c"oaep-label": BYTES,
         c"tls-client-version": UNSIGNED, c"tls-negotiated-version": UNSIGNED,
     ]
-}
-
-extern "C" fn set_params(context: &mut Context, params: Params<'_>) -> c_int {
-    context.run(|_, decryption| params.set(|name, value| decryption.set(name, value)))
 }

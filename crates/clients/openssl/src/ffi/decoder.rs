@@ -73,7 +73,7 @@ extern "C" fn decode_pem(
 ) -> c_int {
     let Some(pem) = read_reference(&provider.core, bio) else { return 1 };
 
-    let outcome = provider.attempt(|| {
+    let outcome = provider.load(|| {
         WANTED.set(Some(provider.with_stack(|| reference::parse(&pem))?));
         let empty_sequence = Value::Bytes(vec![0x30, 0]);
         let structure = Value::Constant(c"reference");
@@ -96,7 +96,7 @@ extern "C" fn decode_key(
     passphrase: Passphrase,
     passphrase_argument: Argument,
 ) -> c_int {
-    let prompt = || provider.core.quietly(|| passphrase.ask(passphrase_argument));
+    let prompt = || Ok(provider.core.quietly(|| passphrase.ask(passphrase_argument)));
     let decode = || match WANTED.take() {
         Some(uri) => Ok(Key::named_by(&uri, &provider.settings, &prompt)
             .map_err(|it| FAILURE.set(Some(it)))
@@ -115,7 +115,7 @@ extern "C" fn decode_key(
 }
 
 /// Consumes one PEM block, as OpenSSL's decoder does, and returns it if it is a reference.
-fn read_reference(core: &Core, bio: Bio) -> Option<Vec<u8>> {
+fn read_reference(core: &Core, bio: Bio) -> Option<Wiped> {
     // The lines of real keys pass through this buffer.
     let mut buffer = Wiped::from(vec![0; LINE_BYTES_MAX]);
     let mut block = None;
@@ -123,10 +123,11 @@ fn read_reference(core: &Core, bio: Bio) -> Option<Vec<u8>> {
     while let Some(line) = core.read_line(bio, &mut buffer) {
         let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         if reference::begins(line) {
-            block = Some(Vec::new());
+            // A URI can hold a PIN, of which a growing buffer would leave copies.
+            block = Some(Wiped::from(Vec::with_capacity(reference::BYTES_MAX + LINE_BYTES_MAX)));
         }
         if let Some(block) = block.as_mut().filter(|it| it.len() < reference::BYTES_MAX) {
-            block.extend(line);
+            block.extend_from_slice(line);
         }
         if line.starts_with(b"-----END ") {
             break;

@@ -13,14 +13,29 @@ use crate::error::Error;
 use crate::public_key::Algorithm;
 use crate::reference;
 
-pub(super) fn offers() -> Vec<Offer> {
-    const PEM: &[Dispatch] = dispatch![1 => shared_context, 2 => keep_context, 10 => does_selection, 11 => encode::<true>];
-    const TEXT: &[Dispatch] = dispatch![1 => shared_context, 2 => keep_context, 10 => does_selection, 11 => encode::<false>];
+const PEM: u8 = 0;
+const TEXT: u8 = 1;
+const BINARY: u8 = 2;
 
-    let of = |algorithm: Algorithm| {
-        let name = algorithm.name();
-        [(name, ",output=pem,structure=PrivateKeyInfo", PEM), (name, ",output=text", TEXT)]
-    };
+/// The formats of private keys. Those that cannot hold a reference are offered to give their failure a cause.
+pub(super) fn offers() -> Vec<Offer> {
+    const fn functions<const FORM: u8>() -> &'static [Dispatch] {
+        const {
+            dispatch![1 => shared_context, 2 => keep_context, 10 => does_selection, 11 => encode::<FORM>]
+        }
+    }
+    let formats = [
+        (",output=pem,structure=PrivateKeyInfo", functions::<PEM>()),
+        (",output=pem,structure=type-specific", functions::<PEM>()),
+        (",output=text", functions::<TEXT>()),
+        (",output=der,structure=PrivateKeyInfo", functions::<BINARY>()),
+        (",output=der,structure=EncryptedPrivateKeyInfo", functions::<BINARY>()),
+        (",output=der,structure=type-specific", functions::<BINARY>()),
+        (",output=msblob", functions::<BINARY>()),
+        (",output=pvk", functions::<BINARY>()),
+    ];
+
+    let of = |it: Algorithm| formats.map(|(format, functions)| (it.name(), format, functions));
     Algorithm::ALL.into_iter().flat_map(of).collect()
 }
 
@@ -29,7 +44,7 @@ extern "C" fn does_selection(_provider: &Provider, selection: c_int) -> c_int {
 }
 
 /// A reference holds no secret, so it is not encrypted, whatever cipher the program has set.
-extern "C" fn encode<const IS_PEM: bool>(
+extern "C" fn encode<const FORM: u8>(
     provider: &Provider,
     bio: Bio,
     data: Option<&KeyData>,
@@ -39,9 +54,13 @@ extern "C" fn encode<const IS_PEM: bool>(
     _passphrase_argument: Argument,
 ) -> c_int {
     provider.status(|| {
+        if FORM == BINARY {
+            return Err(Error::NotExtractable);
+        }
+
         let key = data.ok_or(Error::Argument("no key is set"))?.key()?;
         let uri = provider.with_stack(|| key.uri())?;
-        if IS_PEM {
+        if FORM == PEM {
             return provider.core.write_all(bio, reference::to_pem(uri)?.expose());
         }
 

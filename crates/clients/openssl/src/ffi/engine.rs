@@ -69,7 +69,7 @@ fn load_provider(libcrypto: Library, name: Name) -> bool {
         return true;
     }
 
-    let init = provider::init_for_engine as *const c_void;
+    let init = provider::init::<true> as *const c_void;
     // SAFETY: as above, and `init` is an `OSSL_provider_init_fn`.
     unsafe {
         call!(

@@ -7,8 +7,10 @@ use casemate_crypto::{Secret, Wiped};
 
 use super::abi::Passphrase;
 use super::libcrypto::{Library, LibraryContext, call};
-use crate::command::{Decision, decide, refusal};
+use crate::command::{Decision, decide, passin, refusal};
+use crate::error::Result;
 use crate::name::Name;
+use crate::settings::read_passin;
 
 static GENERATES_IN_HSM: AtomicBool = AtomicBool::new(false);
 
@@ -17,19 +19,22 @@ pub(super) fn is_generating_command() -> bool {
     GENERATES_IN_HSM.load(Ordering::Relaxed)
 }
 
+/// `openssl` cuts `-name=value` in two where it stands, so only the kernel's copy still shows the value.
+fn arguments() -> Option<Vec<String>> {
+    let line = std::fs::read("/proc/self/cmdline").ok()?;
+    Some(line.split(|byte| *byte == 0).map(|it| String::from_utf8_lossy(it).into_owned()).collect())
+}
+
+/// Stands in for [`arguments`] without `/proc`.
+fn shortened_arguments() -> Vec<String> {
+    std::env::args_os().map(|it| it.to_string_lossy().into_owned()).collect()
+}
+
 /// Ends the process if it could write a real private key. `loaded_as` is `None` for the engine.
 pub(super) fn examine(libcrypto: Library, name: Name, loaded_as: Option<&str>) {
-    // `openssl` cuts `-name=value` in two where it stands, so only the kernel's copy still shows the value.
-    let decision = match std::fs::read("/proc/self/cmdline") {
-        Ok(line) => {
-            let words =
-                line.split(|byte| *byte == 0).map(|it| String::from_utf8_lossy(it).into_owned());
-            decide(&Vec::from_iter(words), loaded_as)
-        }
-        Err(_) => {
-            let words = std::env::args_os().map(|it| it.to_string_lossy().into_owned());
-            decide(&Vec::from_iter(words), None)
-        }
+    let decision = match arguments() {
+        Some(arguments) => decide(&arguments, loaded_as),
+        None => decide(&shortened_arguments(), None),
     };
 
     match decision {
@@ -86,12 +91,19 @@ pub(super) fn refuse(cause: &str, name: Name) -> ! {
     unsafe { libc::_exit(1) }
 }
 
-/// Asks a generating command's user for the PIN, because OpenSSL passes no callback to a generation.
-pub(super) fn prompt(libcrypto: Library) -> Option<Secret> {
+/// Takes a generating command's PIN from `-passin` or a prompt, because OpenSSL passes no callback to a generation.
+pub(super) fn pin(libcrypto: Library) -> Result<Option<Secret>> {
     if !is_generating_command() {
-        return None;
+        return Ok(None);
     }
 
+    match passin(&arguments().unwrap_or_else(shortened_arguments)) {
+        Some(source) => read_passin(source).map(Some),
+        None => Ok(prompt(libcrypto)),
+    }
+}
+
+fn prompt(libcrypto: Library) -> Option<Secret> {
     let mut buffer = Wiped::from(vec![0; Passphrase::BYTES_MAX]);
     let (pin, room) = (buffer.as_mut_ptr(), c_int::try_from(buffer.len() - 1).ok()?);
     let prompt = c"Enter the PIN of the HSM (user:password):".as_ptr();

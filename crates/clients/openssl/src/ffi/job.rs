@@ -7,7 +7,7 @@ use std::ffi::{c_int, c_void};
 use std::os::fd::AsRawFd as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use casemate_sdk::Buffer;
 use corosensei::stack::DefaultStack;
@@ -29,25 +29,54 @@ type Opaque = *mut c_void;
 type Cleanup = unsafe extern "C" fn(Opaque, *const u8, c_int, *const Mailbox);
 
 /// The descriptor is readable exactly while there is an answer. It stays open as long as the wait context, because
-/// HAProxy keeps it in its tables until then.
+/// HAProxy keeps it in its tables until then, and no longer, because other programs rely on its closing.
 struct Mailbox {
     event: EventFd,
-    answer: Mutex<Option<Result<Buffer>>>,
+    latest: Mutex<Latest>,
+}
+
+/// A program can start a job with the wait context of one that it has abandoned. Requests are therefore numbered, so
+/// that no job gets another's signature or plaintext.
+#[derive(Default)]
+struct Latest {
+    number: u64,
+    answer: Option<Result<Buffer>>,
 }
 
 impl Mailbox {
-    fn put(&self, answer: Result<Buffer>) {
-        let mut slot = lock(&self.answer);
-        *slot = Some(answer);
+    /// Returns the number of a new request, which replaces the previous one.
+    fn begin(&self) -> u64 {
+        let mut latest = lock(&self.latest);
+        drop(self.empty(&mut latest));
+        latest.number += 1;
+        latest.number
+    }
+
+    fn put(&self, number: u64, answer: Result<Buffer>) {
+        let mut latest = lock(&self.latest);
+        if latest.number != number {
+            return;
+        }
+
+        latest.answer = Some(answer);
         if let Err(cause) = self.event.write(1) {
             tracing::error!(%cause, "cannot wake an ASYNC job");
         }
     }
 
-    fn take(&self) -> Option<Result<Buffer>> {
-        let mut slot = lock(&self.answer);
-        let answer = slot.take()?;
-        Some(self.event.read().map_err(|cause| Error::System(cause.into())).and(answer))
+    fn take(&self, number: u64) -> Option<Result<Buffer>> {
+        let mut latest = lock(&self.latest);
+        if latest.number != number {
+            return Some(Err(Error::Argument("another ASYNC job has taken over the wait context")));
+        }
+        self.empty(&mut latest)
+    }
+
+    fn empty(&self, latest: &mut Latest) -> Option<Result<Buffer>> {
+        let answer = latest.answer.take()?;
+        // This fails only if the program has read the descriptor itself.
+        let _events = self.event.read();
+        Some(answer)
     }
 }
 
@@ -107,8 +136,8 @@ impl Jobs {
         }
 
         let request = Arc::new(request);
-        let mailbox = match self.with_stack(|| self.start(job, Arc::clone(&request))) {
-            Ok(mailbox) => mailbox,
+        let (mailbox, number) = match self.with_stack(|| self.start(job, Arc::clone(&request))) {
+            Ok(started) => started,
             Err(cause) => {
                 return self.with_stack(|| {
                     tracing::warn!(%cause, "an ASYNC job cannot pause, so its thread waits for the HSM. HAProxy allows threads only with `insecure-fork-wanted`");
@@ -123,18 +152,18 @@ impl Jobs {
             if (self.pause)() == 0 {
                 return Err(Error::System(std::io::Error::other("the ASYNC job cannot pause")));
             }
-            if let Some(answer) = mailbox.take() {
+            if let Some(answer) = mailbox.take(number) {
                 return answer;
             }
         }
     }
 
-    /// Has a worker run `request`, and returns where its answer will be.
+    /// Has a worker run `request`, and returns where its answer will be, and under which number.
     fn start(
         &self,
         job: Opaque,
         request: Arc<impl Fn() -> Result<Buffer> + Send + Sync + 'static>,
-    ) -> Result<&Mailbox> {
+    ) -> Result<(&Mailbox, u64)> {
         // SAFETY: the job is the running one.
         let context = unsafe { (self.wait_context)(job) };
         if context.is_null() {
@@ -143,11 +172,10 @@ impl Jobs {
         let existing = self.mailbox(context);
         let mailbox = existing.clone().map_or_else(new_mailbox, Ok)?;
 
-        let (address, for_worker) = (Arc::as_ptr(&mailbox), Arc::clone(&mailbox));
-        workers::run(move || {
-            for_worker
-                .put(catch_unwind(AssertUnwindSafe(|| request())).unwrap_or(Err(Error::Panic)));
-        })?;
+        let address = Arc::as_ptr(&mailbox);
+        let number = mailbox.begin();
+        let for_worker = Arc::downgrade(&mailbox);
+        workers::run(move || answer(&for_worker, number, &*request))?;
 
         // Only now, because HAProxy must not find a descriptor at the end that no pause has shown it.
         if existing.is_none() {
@@ -161,7 +189,7 @@ impl Jobs {
             let _owned_by_context = Arc::into_raw(mailbox);
         }
         // SAFETY: the wait context holds a reference, and no job runs after its context has been freed.
-        Ok(unsafe { &*address })
+        Ok((unsafe { &*address }, number))
     }
 
     fn mailbox(&self, context: Opaque) -> Option<Arc<Mailbox>> {
@@ -177,7 +205,19 @@ impl Jobs {
     }
 }
 
+/// Skips `request` if the program has freed the wait context, as for a client that has left.
+fn answer(mailbox: &Weak<Mailbox>, number: u64, request: impl Fn() -> Result<Buffer>) {
+    if mailbox.strong_count() == 0 {
+        return;
+    }
+
+    let answer = catch_unwind(AssertUnwindSafe(request)).unwrap_or(Err(Error::Panic));
+    if let Some(mailbox) = mailbox.upgrade() {
+        mailbox.put(number, answer);
+    }
+}
+
 fn new_mailbox() -> Result<Arc<Mailbox>> {
     let event = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
-    Ok(Arc::new(Mailbox { event: event.map_err(std::io::Error::from)?, answer: Mutex::new(None) }))
+    Ok(Arc::new(Mailbox { event: event.map_err(std::io::Error::from)?, latest: Mutex::default() }))
 }

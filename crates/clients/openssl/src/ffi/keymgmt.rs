@@ -154,12 +154,13 @@ extern "C" fn import(data: &mut KeyData, _selection: c_int, params: Params<'_>) 
 
 /// Refusing the private half makes OpenSSL use this provider for the key. That is no error: it precedes each signature.
 extern "C" fn export(
-    data: &KeyData,
+    data: Option<&KeyData>,
     selection: c_int,
     callback: Callback,
     argument: Argument,
 ) -> c_int {
-    let key = data.key.as_ref().filter(|key| selection & PRIVATE_KEY == 0 || !key.has_private());
+    let key = data.and_then(|data| data.key.as_ref());
+    let key = key.filter(|key| selection & PRIVATE_KEY == 0 || !key.has_private());
     let Some(Key { public, .. }) = key.map(Arc::as_ref) else { return 0 };
 
     let (domain, own) = public.exported();
@@ -208,7 +209,7 @@ extern "C" fn generate(
     _progress: Option<Callback>,
     _argument: Argument,
 ) -> Option<Box<KeyData>> {
-    let prompt = || provider.core.quietly(|| guard::prompt(provider.libcrypto));
+    let prompt = || provider.core.quietly(|| guard::pin(provider.libcrypto));
     let run = || generation.run(&provider.settings, guard::is_generating_command(), &prompt);
     provider
         .attempt(|| provider.with_stack(run))

@@ -7,6 +7,7 @@
 
 mod abi;
 mod cipher;
+mod context;
 mod core;
 mod decoder;
 mod encoder;

@@ -6,6 +6,7 @@ use std::ptr;
 use std::sync::Mutex;
 
 use casemate_sdk::Buffer;
+use nix::errno::Errno;
 
 use super::abi::{Dispatch, dispatch};
 use super::core::{Core, Handle};
@@ -15,6 +16,7 @@ use super::params::{Param, Questions, described};
 use super::{cipher, decoder, encoder, guard, keymgmt, process, signature, store};
 use crate::account::lock;
 use crate::error::{Error, REASONS, Result};
+use crate::log;
 use crate::name::Name;
 use crate::parameters::Value;
 use crate::public_key::Algorithm;
@@ -87,9 +89,26 @@ pub(super) struct Provider {
 
 impl Provider {
     /// Runs `action`, and puts a failure or a panic on the error stack.
+    ///
+    /// Restores `errno`, because programs such as Python take the `EAGAIN` of our sockets for the cause of a failure.
     pub(super) fn attempt<T>(&self, action: impl FnOnce() -> Result<T>) -> Option<T> {
+        let errno = Errno::last_raw();
         let outcome = catch_unwind(AssertUnwindSafe(action)).unwrap_or(Err(Error::Panic));
-        outcome.inspect_err(|error| self.core.raise(error)).ok()
+        let outcome = outcome.inspect_err(|error| self.core.raise(error)).ok();
+        Errno::set_raw(errno);
+        outcome
+    }
+
+    /// Like [`Self::attempt`], for a step of loading a key, whose failure is also announced.
+    pub(super) fn load<T>(&self, action: impl FnOnce() -> Result<T>) -> Option<T> {
+        self.attempt(|| {
+            action().or_else(|error| {
+                self.with_stack(|| {
+                    log::announce(&error);
+                    Err(error)
+                })
+            })
+        })
     }
 
     /// Like [`Self::attempt`], for a function that returns 1 or 0.
@@ -126,31 +145,13 @@ unsafe extern "C" fn OSSL_provider_init(
     context: &mut *const Provider,
 ) -> c_int {
     // SAFETY: OpenSSL passes the core's table.
-    let Some(core) = (unsafe { Core::new(handle, core) }) else { return 0 };
-    let loaded_as = core.provider_name();
-
-    let name = Name::of_provider(&loaded_as);
-    guard::examine(Library::containing(core.address), name, Some(&loaded_as));
-    start(core, name, functions, context)
+    unsafe { init::<false>(handle, core, functions, context) }
 }
 
-/// The entry point when the engine loads the provider.
-pub(super) unsafe extern "C" fn init_for_engine(
+/// Needs neither a configuration nor an HSM. An engine that loads the provider has examined the command line.
+pub(super) unsafe extern "C" fn init<const IS_FOR_ENGINE: bool>(
     handle: Handle,
     core: *const Dispatch,
-    functions: &mut *const Dispatch,
-    context: &mut *const Provider,
-) -> c_int {
-    // SAFETY: OpenSSL passes the core's table.
-    let Some(core) = (unsafe { Core::new(handle, core) }) else { return 0 };
-    let name = Name::of_engine(&core.provider_name());
-    start(core, name, functions, context)
-}
-
-/// Needs neither a configuration nor an HSM.
-fn start(
-    core: Core,
-    name: Name,
     functions: &mut *const Dispatch,
     context: &mut *const Provider,
 ) -> c_int {
@@ -162,11 +163,20 @@ fn start(
         1_029 => reason_strings,
     ];
 
+    // SAFETY: OpenSSL passes the core's table.
+    let Some(core) = (unsafe { Core::new(handle, core) }) else { return 0 };
+    let libcrypto = Library::containing(core.address);
+    let loaded_as = core.provider_name();
+    let name =
+        if IS_FOR_ENGINE { Name::of_engine(&loaded_as) } else { Name::of_provider(&loaded_as) };
+    if !IS_FOR_ENGINE {
+        guard::examine(libcrypto, name, Some(&loaded_as));
+    }
+
     Library::own();
     if !process::watch_forks() {
         return 0;
     }
-    let libcrypto = Library::containing(core.address);
     core.quietly(|| let_others_go_first(libcrypto, core.library_context()));
 
     // SAFETY: takes a number.

@@ -3,19 +3,26 @@
 use std::ffi::c_int;
 
 use super::abi::{Dispatch, Output, Text, bytes, dispatch};
+use super::context::{self, conversion};
 use super::keymgmt::KeyData;
-use super::params::{Param, Params, Questions, described};
+use super::params::{Param, Params, described};
 use super::provider::{Offer, Provider};
-use crate::error::{Error, Result};
+use crate::operation::Operation as _;
 use crate::public_key::Algorithm;
 use crate::signing::Signing;
 
+type Context = context::Context<Signing>;
+
+/// An algorithm that signs whole messages also has the functions for a single call, which come first in the table.
+/// OpenSSL would otherwise stream each message, and a second one in the same context would be appended to the first.
 pub(super) const fn offer(algorithm: Algorithm) -> Offer {
     const FUNCTIONS: &[Dispatch] = dispatch![
+        11 => sign,
+        15 => verify,
         1 => new,
-        2 => init,
+        2 => context::init::<Signing>,
         3 => sign,
-        4 => init,
+        4 => context::init::<Signing>,
         5 => verify,
         8 => digest_init,
         9 => update,
@@ -23,50 +30,19 @@ pub(super) const fn offer(algorithm: Algorithm) -> Offer {
         12 => digest_init,
         13 => update,
         14 => verify_final,
-        16 => free,
-        17 => duplicate,
-        18 => get_params,
+        16 => context::free::<Signing>,
+        17 => context::duplicate::<Signing>,
+        18 => context::get_params::<Signing>,
         19 => gettable_params,
-        20 => set_params,
+        20 => context::set_params::<Signing>,
         21 => settable_params,
     ];
-    (algorithm.signature_name(), "", FUNCTIONS)
-}
-
-#[derive(Clone)]
-struct Context {
-    provider: &'static Provider,
-    signing: Option<Signing>,
-}
-
-impl Context {
-    fn run(&mut self, action: impl FnOnce(&Provider, &mut Signing) -> Result<()>) -> c_int {
-        let Self { provider, signing } = self;
-        provider
-            .status(|| action(provider, signing.as_mut().ok_or(Error::Argument("no key is set"))?))
-    }
-
-    /// Without a key, OpenSSL starts the previous operation again.
-    fn start(&mut self, data: Option<&KeyData>) {
-        if let Some(data) = data {
-            self.signing = data.key().ok().map(Signing::new);
-        }
-    }
+    let functions = if algorithm.is_pure() { FUNCTIONS } else { FUNCTIONS.split_at(2).1 };
+    (algorithm.signature_name(), "", functions)
 }
 
 extern "C" fn new(provider: &'static Provider, _query: Text) -> Box<Context> {
-    Box::new(Context { provider, signing: None })
-}
-
-extern "C" fn free(_context: Option<Box<Context>>) {}
-
-extern "C" fn duplicate(context: &Context) -> Option<Box<Context>> {
-    context.provider.attempt(|| Ok(Box::new(context.clone())))
-}
-
-extern "C" fn init(context: &mut Context, data: Option<&KeyData>, params: Params<'_>) -> c_int {
-    context.start(data);
-    set_params(context, params)
+    context::new(provider)
 }
 
 extern "C" fn digest_init(
@@ -88,34 +64,19 @@ unsafe extern "C" fn update(context: &mut Context, data: *const u8, length: usiz
     context.run(|_, signing| signing.update(data))
 }
 
-unsafe extern "C" fn sign(
-    context: &mut Context,
-    output: Output,
-    length: &mut usize,
-    room: usize,
-    input: *const u8,
-    input_length: usize,
-) -> c_int {
-    // SAFETY: OpenSSL passes a buffer with its length.
-    let input = unsafe { bytes(input, input_length) };
-    context.run(|provider, signing| {
-        let make = || provider.wait_for(signing.sign(input.to_vec())?);
-        // SAFETY: OpenSSL passes a buffer with its size.
-        unsafe { output.fill((length, room), signing.output_bytes_max(), make) }
-    })
-}
+conversion!(sign, Signing, |provider, signing, input| {
+    provider.wait_for(signing.sign(input.to_vec())?)
+});
 
 unsafe extern "C" fn sign_final(
     context: &mut Context,
-    output: Output,
+    output: *mut u8,
     length: &mut usize,
     room: usize,
 ) -> c_int {
-    context.run(|provider, signing| {
-        let make = || provider.wait_for(signing.sign(signing.input())?);
-        // SAFETY: OpenSSL passes a buffer with its size.
-        unsafe { output.fill((length, room), signing.output_bytes_max(), make) }
-    })
+    // SAFETY: OpenSSL passes a buffer with its size.
+    let output = unsafe { Output::new(output, length, room) };
+    context.produce(output, |provider, signing| provider.wait_for(signing.sign(signing.input())?))
 }
 
 unsafe extern "C" fn verify(
@@ -148,15 +109,6 @@ extern "C" fn gettable_params(_context: Option<&Context>, _provider: &Provider) 
     described![c"algorithm-id": BYTES, c"digest": TEXT, c"mgf1-digest": TEXT, c"pad-mode": TEXT, c"saltlen": TEXT]
 }
 
-extern "C" fn get_params(context: &Context, questions: Questions<'_>) -> c_int {
-    let Context { provider, signing: Some(signing) } = context else { return 0 };
-    provider.attempt(|| questions.answer(|name| signing.get(name))).unwrap_or(false).into()
-}
-
 extern "C" fn settable_params(_context: Option<&Context>, _provider: &Provider) -> *const Param {
     described![c"digest": TEXT, c"mgf1-digest": TEXT, c"pad-mode": TEXT, c"saltlen": TEXT, c"context-string": BYTES]
-}
-
-extern "C" fn set_params(context: &mut Context, params: Params<'_>) -> c_int {
-    context.run(|_, signing| params.set(|name, value| signing.set(name, value)))
 }

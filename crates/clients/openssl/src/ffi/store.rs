@@ -27,7 +27,7 @@ struct Loader {
 }
 
 extern "C" fn open(provider: &'static Provider, uri: Text) -> Option<Box<Loader>> {
-    let uri = provider.attempt(|| Uri::parse(uri.get().unwrap_or_default()))?;
+    let uri = provider.load(|| Uri::parse(uri.get().unwrap_or_default()))?;
     Some(Box::new(Loader { provider, uri: Some(uri), wants_public_key: false }))
 }
 
@@ -50,9 +50,9 @@ extern "C" fn load(
     passphrase_argument: Argument,
 ) -> c_int {
     let (provider, Some(uri)) = (loader.provider, loader.uri.take()) else { return 0 };
-    let prompt = || provider.core.quietly(|| passphrase.ask(passphrase_argument));
+    let prompt = || Ok(provider.core.quietly(|| passphrase.ask(passphrase_argument)));
 
-    let outcome = provider.attempt(|| {
+    let outcome = provider.load(|| {
         let key = provider.with_stack(|| Key::named_by(&uri, &provider.settings, &prompt))?;
         if key.has_private() && !loader.wants_public_key {
             return Ok(hand_over(provider, key, callback, argument));

@@ -42,7 +42,10 @@ impl Uri {
                 ("type", _) => return Err(Error::unsupported("an object that is no key pair")),
                 ("serial", _) => serial = Some(decoded()).filter(|it| !it.is_empty()),
                 ("pin-value", _) => {
-                    pin = Some(PinSource::Value(Secret::from_vec(decoded().into())));
+                    // A growing buffer would leave copies of the PIN.
+                    let mut bytes = Vec::with_capacity(value.len());
+                    bytes.extend(percent_decode_str(value));
+                    pin = Some(PinSource::Value(Secret::from_vec(bytes)));
                 }
                 ("pin-source", _) => {
                     pin = Some(PinSource::File(decoded().trim_start_matches("file:").into()));
