@@ -139,7 +139,9 @@ class Cloud(contextlib.ExitStack):
         self.init("--recovery-key", self.recovery_key, *(["--fips"] if self.fips else []))
 
     def init(self, *arguments, **options):
-        return self.command("installation", "init", *(["--trial"] if self.is_trial else []), *arguments, **options)
+        # The previous release, whose programs some tests put into `BIN`, has no such option.
+        trial = ["--trial"] if self.is_trial and BIN.name != "previous" else []
+        return self.command("installation", "init", *trial, *arguments, **options)
 
     def stop(self):
         for front_end in self.front_ends:

@@ -23,10 +23,5 @@ def previous_programs():
 @contextlib.contextmanager
 def previous_front_end(cloud):
     """Front ends that start inside run the previous release. They keep this release's daemon, because theirs may not open its data."""
-    with (
-        mock.patch.dict(cloud.settings["hsms"], program=str(BIN / "casemate-hsmd")),
-        mock.patch("installation.BIN", previous_programs()),
-        # That release's `installation init` has no `--trial`.
-        mock.patch.object(cloud, "is_trial", new=False),
-    ):
+    with mock.patch.dict(cloud.settings["hsms"], program=str(BIN / "casemate-hsmd")), mock.patch("installation.BIN", previous_programs()):
         yield
