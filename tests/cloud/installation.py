@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+import processes
 from moving_files import expanded, read_files
 from processes import BIN, UNSHARE, loopback_network, run, wait_for
 from tenant import Account
@@ -140,7 +141,7 @@ class Cloud(contextlib.ExitStack):
 
     def init(self, *arguments, **options):
         # The previous release, whose programs some tests put into `BIN`, has no such option.
-        trial = ["--trial"] if self.is_trial and BIN.name != "previous" else []
+        trial = ["--trial"] if self.is_trial and BIN is processes.BIN else []
         return self.command("installation", "init", *trial, *arguments, **options)
 
     def stop(self):
