@@ -9,6 +9,7 @@ use crate::engine::{Engine, Pool, Row, Statement};
 use crate::journal::feed::Feed;
 use crate::locks::Queues;
 use crate::monitor::Health;
+use crate::presumption::Presumptions;
 use crate::properties::{self, Property};
 use crate::transaction::Waiting;
 use crate::{Error, OnUse, Result, Schema, journal, merge, monitor, schema};
@@ -26,6 +27,7 @@ pub(crate) struct Shared {
     pub(crate) pool: Arc<Pool>,
     pub(crate) queues: Queues,
     pub(crate) waiting: Waiting,
+    pub(crate) presumptions: Presumptions,
     pub(crate) feed: Feed,
     pub(crate) health: Health,
     pub(crate) authenticator: Authenticator,
@@ -66,7 +68,9 @@ impl Database {
         let waiting = Waiting::default();
         let feed = Feed::new();
         let on_use = OnUse::new();
-        let shared = Shared { pool, queues, waiting, feed, health, authenticator, on_use };
+        let presumptions = Presumptions::default();
+        let shared =
+            Shared { pool, queues, waiting, presumptions, feed, health, authenticator, on_use };
         Ok(Self { shared: Arc::new(shared) })
     }
 

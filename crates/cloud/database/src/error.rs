@@ -31,6 +31,10 @@ pub enum Error {
     /// A tenant's write was refused, because too many writes are waiting. Nothing was written.
     #[error("database: too many writes are waiting")]
     Overloaded,
+    /// A row has changed since this process last saw it. Nothing was written, and the attempt that
+    /// presumed the row will be repeated. See [`crate::Database::attempt`].
+    #[error("database: a presumed row has changed")]
+    Outdated,
     /// The records of the named table and scope exceed the memory limit of [`crate::OnUse`].
     #[error("database: the records of {0} need more memory than limits.on_use_mib")]
     TooLarge(String),
@@ -139,6 +143,7 @@ impl Error {
             Self::Engine(error) => Self::Engine(error.clone()),
             Self::Timeout(what, limit) => Self::Timeout(what, *limit),
             Self::Overloaded => Self::Overloaded,
+            Self::Outdated => Self::Outdated,
             Self::TableLocked(table) => Self::TableLocked(table.clone()),
             other => Self::Unavailable(other.to_string().trim_start_matches("database: ").into()),
         }
@@ -181,6 +186,21 @@ impl Error {
     #[must_use]
     pub fn is_locked_out(&self) -> bool {
         matches!(self, Self::TableLocked(_)) || self.is_lock_timeout()
+    }
+
+    /// Whether a commit that has ended with this error has certainly written nothing.
+    pub(crate) fn rules_out_commit(&self) -> bool {
+        matches!(self, Self::Outdated) || self.is_locked_out()
+    }
+
+    /// Whether a statement has failed with the overflow that the guard of a presumption causes.
+    pub(crate) fn is_failed_guard(&self) -> bool {
+        match self {
+            Self::Engine(EngineError::Sqlite(error)) => {
+                error.as_database_error().is_some_and(|it| it.message() == "integer overflow")
+            }
+            _ => self.has_state(&["22003"]),
+        }
     }
 
     /// Whether PostgreSQL has ended a statement at `lock_timeout` or `statement_timeout`.
@@ -236,6 +256,12 @@ impl From<&Error> for casemate_aws_wire::Error {
         if matches!(error, Error::Overloaded) {
             let message = "Rate exceeded: the service has too many writes waiting.".into();
             return Self { message, ..Self::throttled() };
+        }
+
+        if matches!(error, Error::Outdated) {
+            return Self::unavailable(
+                "A record changed while the call was in progress. Try again.",
+            );
         }
 
         if matches!(error, Error::UnstorableName(_)) {

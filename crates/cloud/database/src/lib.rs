@@ -12,9 +12,9 @@
 //! out what an incremental export must contain.
 //!
 //! `engine` provides connections, `records` and `reads` read through them, and `transaction` and
-//! `locks` write. `cache`, `views` and `preload` keep records in memory, and `monitor` runs the
-//! poll. `transfer` exports and imports a database for backups and restores, and `merge` brings
-//! back writes that the database has lost.
+//! `locks` write, in one round trip with `presumption`. `cache`, `views` and `preload` keep records
+//! in memory, and `monitor` runs the poll. `transfer` exports and imports a database for backups
+//! and restores, and `merge` brings back writes that the database has lost.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "every failure is an `Error` of the storage layer")]
 
@@ -39,6 +39,7 @@ mod merge;
 mod monitor;
 mod on_use;
 mod preload;
+mod presumption;
 mod properties;
 mod reads;
 mod records;
@@ -84,11 +85,12 @@ pub use merge::{
 pub use monitor::State;
 pub use on_use::{ON_USE_MIB, OnUse, Ticket};
 pub use preload::{CacheState, Charge, Loaded, Preload, Preloader, Source};
+pub use presumption::Attempted;
 pub use reads::{Found, Range, Reads};
 pub use records::Record;
 pub use references::{Gap, Reference};
 pub use replication::Replication;
-pub use round_trips::{count_round_trips, note_round_trips};
+pub use round_trips::{all_together, count_round_trips, note_round_trips, together};
 pub use schema::{Migration, Schema};
 pub use secrets::{Encrypted, SecretCipher, Secrets};
 pub use sizes::Owned;

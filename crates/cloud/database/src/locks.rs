@@ -245,10 +245,13 @@ impl Database {
         reads: &'a Reads,
     ) -> Boxed<'a, (Writer, Fetched)> {
         let deadline = turn.deadline;
+        let further = reads.locks.iter().map(|name| format!("; {}", advisory_lock(name)));
+        let locks = exclude.advisory_locks() + &String::from_iter(further);
+
         let begin = async move {
             loop {
                 let mut connection = self.shared.pool.writer_connection();
-                connection.defer_begin(purpose, &exclude.advisory_locks());
+                connection.defer_begin(purpose, &locks);
 
                 let mut fetched = Fetched::default();
                 match fetched.fill(&mut connection, reads).await {
@@ -259,6 +262,13 @@ impl Database {
             }
         };
         Box::pin(deadline.bound(begin))
+    }
+
+    /// Like [`Self::begin_in`], but sends nothing yet. The transaction's first round trip starts it.
+    pub(crate) fn begin_later(&self, turn: Turn, exclude: Exclude<'_>) -> Writer {
+        let mut connection = self.shared.pool.writer_connection();
+        connection.defer_begin(Purpose::Write, &exclude.advisory_locks());
+        Writer { connection, _turn: Box::new(turn) }
     }
 
     /// Returns a connection for a rehearsal. It is in no transaction, but counts as a writer,

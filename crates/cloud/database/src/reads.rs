@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use crate::engine::{Access, Connection, Row, Statement, TableLocks};
-use crate::records::{BATCH_ROWS, Selection, Stored, found_rows, rows_by_id};
+use crate::records::{BATCH_ROWS, Selection, Stored, found_rows, placeholders, rows_by_id};
 use crate::slices::{self, Condition, INDEX_ROWS};
 use crate::writes::Write;
 use crate::{Database, EngineError, Record, Result, Writes};
@@ -17,6 +17,12 @@ pub struct Reads {
     ids: BTreeMap<String, BTreeSet<String>>,
     lists: BTreeSet<List>,
     counts: BTreeSet<Range>,
+    /// Those of the `counts` that are only compared with a limit.
+    quotas: BTreeSet<Range>,
+    /// The tables and ids of the records that probably do not exist.
+    likely_absent: BTreeSet<(String, String)>,
+    /// The further locks that a rehearsal has asked for, in their order.
+    pub(crate) locks: Vec<String>,
 }
 
 /// A table and a scope.
@@ -102,10 +108,50 @@ impl Reads {
         self
     }
 
+    /// Adds a count that is needed only for [`crate::Transaction::has_fewer`]. Unlike
+    /// [`Self::count`], it does not rule out a write in one round trip.
+    pub fn quota(mut self, range: Range) -> Self {
+        self.quotas.insert(range.clone());
+        self.count(range)
+    }
+
+    /// Declares that the records named so far probably do not exist, as with a new id. An attempt
+    /// then presumes so, unless it remembers them.
+    pub fn likely_absent(mut self) -> Self {
+        for (table, ids) in &self.ids {
+            self.likely_absent.extend(ids.iter().map(|id| (table.clone(), id.clone())));
+        }
+        self
+    }
+
+    /// Returns the rows to presume for these reads, or `None` if the database must be asked.
+    /// `recall` returns a remembered row, with `Some(None)` for one that did not exist.
+    pub(crate) fn presume(
+        &self,
+        recall: impl Fn(&str, &str) -> Option<Option<Stored>>,
+    ) -> Option<Fetched> {
+        if !self.lists.is_empty() || self.counts != self.quotas {
+            return None;
+        }
+
+        let mut presumed = Fetched::default();
+        for (table, ids) in &self.ids {
+            for id in ids {
+                let is_new = || self.likely_absent.contains(&(table.clone(), id.clone()));
+                let row = recall(table, id).or_else(|| is_new().then_some(None))?;
+                presumed.note(table, id.clone(), row);
+            }
+        }
+        Some(presumed)
+    }
+
     /// Adds all that `other` names.
     pub fn and(mut self, other: Self) -> Self {
         self.lists.extend(other.lists);
         self.counts.extend(other.counts);
+        self.quotas.extend(other.quotas);
+        self.likely_absent.extend(other.likely_absent);
+        self.locks.extend(other.locks);
         other.ids.into_iter().fold(self, |reads, (table, ids)| reads.rows(&table, ids))
     }
 
@@ -118,6 +164,11 @@ impl Reads {
         by_id.chain(listed).chain(counted).try_for_each(|table| locks.check(table, Access::Read))
     }
 
+    /// The tables and ids of the single records.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = (&str, &String)> {
+        self.ids.iter().flat_map(|(table, ids)| ids.iter().map(|id| (table.as_str(), id)))
+    }
+
     pub(crate) fn rows(mut self, table: &str, ids: impl IntoIterator<Item = String>) -> Self {
         self.ids.entry(table.into()).or_default().extend(ids);
         self
@@ -125,7 +176,7 @@ impl Reads {
 }
 
 /// The rows and counts that have been read, as they are stored. Their MACs are not verified yet.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Fetched {
     /// By table and id. `None` for a row that does not exist.
     rows: BTreeMap<String, BTreeMap<String, Option<Stored>>>,
@@ -140,13 +191,41 @@ impl Fetched {
         self.bytes
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     fn has_read(&self, table: &str, id: &str) -> bool {
-        self.rows.get(table).is_some_and(|rows| rows.contains_key(id))
+        self.known(table, id).is_some()
+    }
+
+    /// Whether all of `reads` have been read.
+    pub(crate) fn covers(&self, reads: &Reads) -> bool {
+        reads.ids().all(|(table, id)| self.has_read(table, id))
+            && reads.lists.iter().all(|list| self.lists.contains_key(list))
+            && reads.counts.iter().all(|range| self.counts.contains_key(range))
+    }
+
+    /// Returns `None` if the row has not been read.
+    pub(crate) fn known(&self, table: &str, id: &str) -> Option<&Option<Stored>> {
+        self.rows.get(table)?.get(id)
+    }
+
+    /// The single rows that have been read, each with its table and id.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&str, &str, Option<&Stored>)> {
+        self.rows.iter().flat_map(|(table, rows)| {
+            rows.iter().map(|(id, row)| (table.as_str(), id.as_str(), row.as_ref()))
+        })
+    }
+
+    /// Names the single rows that have been read.
+    pub(crate) fn names(&self) -> Reads {
+        self.rows().fold(Reads::default(), |all, (table, id, _)| all.rows(table, [id.into()]))
     }
 
     /// Returns `None` both if the row does not exist and if it has not been read.
     pub(crate) fn row(&self, table: &str, id: &str) -> Option<&Stored> {
-        self.rows.get(table)?.get(id)?.as_ref()
+        self.known(table, id)?.as_ref()
     }
 
     pub(crate) fn list(&self, table: &'static str, scope: &str) -> &[Stored] {
@@ -230,10 +309,20 @@ impl Fetched {
 /// The result of [`Database::read_all`].
 pub struct Found<'a> {
     database: &'a Database,
-    fetched: Fetched,
+    pub(crate) fetched: Fetched,
 }
 
-impl Found<'_> {
+impl<'a> Found<'a> {
+    pub(crate) const fn new(database: &'a Database, fetched: Fetched) -> Self {
+        Self { database, fetched }
+    }
+
+    /// Whether this record was named in the reads. It need not exist.
+    #[must_use]
+    pub fn covers<R: Record>(&self, id: &str) -> bool {
+        self.fetched.has_read(R::TABLE, id)
+    }
+
     /// Verifies and returns the records with these ids. An id is skipped if it does not exist, or
     /// was not named in the reads.
     pub fn get_many<R: Record>(&self, ids: &[String]) -> Result<Vec<R>> {
@@ -247,6 +336,25 @@ impl Database {
         let mut fetched = Fetched::default();
         fetched.fill(&mut self.shared.pool.connection(), reads).await?;
         Ok(Found { database: self, fetched })
+    }
+
+    /// Reads the records of many small scopes in one round trip, in no particular order.
+    pub async fn list_many<R: Record>(&self, scopes: &[String]) -> Result<Vec<R>> {
+        let asked = HashSet::<&str>::from_iter(scopes.iter().map(String::as_str));
+        // PostgreSQL rejects NUL in text, so no record has such a scope.
+        let valid =
+            Vec::from_iter(scopes.iter().map(String::as_str).filter(|it| !it.contains('\0')));
+
+        let mut statements = Vec::new();
+        for scopes in valid.chunks(BATCH_ROWS) {
+            let list = placeholders(1, scopes.len());
+            let select = format!("SELECT id, scope, body FROM {} WHERE scope IN {list}", R::TABLE);
+            statements.push(Statement::uncached(select).texts(scopes.iter().copied()));
+        }
+
+        let answers = self.shared.pool.connection().fetch_all(statements).await?;
+        let rows = answers.iter().flatten().map(Stored::of).collect::<Result<Vec<_>>>()?;
+        self.decode(rows.iter().filter(|row| asked.contains(&*row.scope)))
     }
 
     /// The number of records in a scope.

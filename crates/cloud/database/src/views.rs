@@ -7,16 +7,18 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use crate::engine::{Connection, Purpose};
+use crate::engine::{Connection, Purpose, Row};
 use crate::error::within;
 use crate::journal::Change;
 use crate::journal::feed::unseen;
 use crate::preload::LOAD_BYTES;
-use crate::records::{BATCH_ROWS, Selection, select, select_many};
+use crate::records::{BATCH_ROWS, Selection, Stored, found_rows, rows_by_id, select, select_many};
 use crate::{Charge, Database, OnUse, Record, Result, Ticket, allocation, footprint, lock};
 
 /// If more records of a scope have changed than this, its view is dropped and loaded again.
 const MAX_CHANGED: usize = 10_000;
+/// Bounds `State::recent`.
+const RECENT_MAX: usize = 16;
 /// The memory that this module's own state takes for each scope.
 const SCOPE_BYTES: usize = 1024;
 const UPDATE_DEADLINE: Duration = Duration::from_secs(30);
@@ -142,6 +144,9 @@ struct State<V> {
     updated: u64,
     /// The ids of the records that were written since, each with the clock at its notification.
     changed: Arc<BTreeMap<String, u64>>,
+    /// Some ids that the journal listed at the last update. It lists them until a poll has passed
+    /// their revision, so the next update is likely to read them again.
+    recent: BTreeSet<String>,
     /// The clock when the whole view was last invalidated.
     invalidated: u64,
 }
@@ -375,7 +380,8 @@ impl<V: View> Views<V> {
         }
 
         let (view, ticket, is_kept, clock, updated, changed, invalidated) = Default::default();
-        let state = State { view, ticket, is_kept, clock, updated, changed, invalidated };
+        let recent = BTreeSet::new();
+        let state = State { view, ticket, is_kept, clock, updated, changed, recent, invalidated };
         let new = || Arc::new(Scope { state: Mutex::new(state), load: None.into() });
         Arc::clone(scopes.entry(name.into()).or_insert_with(new))
     }
@@ -417,29 +423,42 @@ impl<V: View> Views<V> {
         // contains every write that the state lists, and the snapshot's own journal lists the
         // writes after the cursor.
         let cursor = self.database.shared.feed.cursor();
-        let (view, invalidated, clock, mut changed) = {
+        let (view, invalidated, clock, mut changed, recent) = {
             let state = lock(&scope.state);
             let changed: BTreeSet<_> = state.changed.keys().cloned().collect();
-            (state.view.clone(), state.invalidated, state.clock, changed)
+            (state.view.clone(), state.invalidated, state.clock, changed, state.recent.clone())
         };
         if view.is_none() {
             self.database.on_use().admit_view(&Self::title(name))?;
         }
 
+        let (table, cursor) = (V::Record::TABLE, cursor.as_deref());
         let mut snapshot = self.database.shared.pool.connection();
         let only = (!V::WHOLE_TABLE).then_some(name);
 
         // Usually nothing was written. One statement can show that, without opening a snapshot.
-        if let Some(view) = view.as_ref().filter(|_| changed.is_empty()) {
-            let unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, only).await?;
+        let mut expected = Vec::from_iter(changed.union(&recent).cloned());
+        if let Some(view) = view.as_ref().filter(|_| expected.is_empty()) {
+            let (unseen, _) = unseen(&mut snapshot, cursor, table, only, None).await?;
             if unseen.is_some_and(|ids| ids.is_empty()) {
                 lock(&scope.state).updated = clock;
                 return Ok(Arc::clone(view));
             }
         }
 
+        // The round trip that reads the journal also reads the rows that are likely to be needed.
+        if view.is_none() || expected.len() > V::PAGE_ROWS {
+            expected.clear();
+        }
+        let starts_load = view.is_none() && load.is_none();
+        let ahead = if starts_load {
+            Load::<V>::page(name, "").statement(table)
+        } else {
+            (!expected.is_empty()).then(|| rows_by_id(table, &expected))
+        };
         snapshot.defer_begin(Purpose::Snapshot, "");
-        let mut unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, only).await?;
+        let (mut unseen, ahead) = unseen(&mut snapshot, cursor, table, only, ahead).await?;
+        let recent = BTreeSet::from_iter(unseen.iter().flatten().take(RECENT_MAX).cloned());
         load.take_if(|load| load.invalidated != invalidated || unseen.is_none());
 
         // Without a view, or if the journal cannot tell what has changed, the whole scope is read.
@@ -452,26 +471,18 @@ impl<V: View> Views<V> {
             lock(&scope.state).view = None;
             let (view, after, ticket) = Default::default();
             let load = load.get_or_insert(Load { view, after, invalidated, ticket });
-            load.finish(self, &mut snapshot, name).await?;
+            load.finish(self, &mut snapshot, name, starts_load.then_some(&ahead[..])).await?;
             Arc::new(load.view.clone())
         };
 
-        // Each changed record is read again, and replaced in the view or removed from it.
         changed.extend(unseen.into_iter().flatten());
         for ids in Vec::from_iter(changed).chunks(V::PAGE_ROWS) {
-            let rows = select_many(&mut snapshot, V::Record::TABLE, ids).await?;
-            let records: Vec<V::Record> = self.database.decode(&rows)?;
-            let view = Arc::make_mut(&mut view);
-            let mut outdated = BTreeSet::from_iter(ids);
-            let own = records.into_iter().filter(|it| V::WHOLE_TABLE || it.scope() == name);
-            let (known, new): (Vec<_>, Vec<_>) = own.partition(|it| view.has(it));
-
-            for record in known {
-                outdated.remove(&record.id());
-            }
-            outdated.into_iter().for_each(|id| view.remove(id));
-            new.into_iter().for_each(|it| view.insert(it));
-            self.check_size(name, view)?;
+            let rows = if ids.iter().all(|id| expected.contains(id)) {
+                found_rows(ids, &ahead)?
+            } else {
+                select_many(&mut snapshot, table, ids).await?
+            };
+            self.replace(Arc::make_mut(&mut view), name, ids, &rows)?;
         }
 
         // A view that was invalidated meanwhile is returned to this caller, but not cached.
@@ -481,19 +492,45 @@ impl<V: View> Views<V> {
             Arc::make_mut(&mut state.changed).retain(|_, notified| *notified > clock);
             state.view = Some(Arc::clone(&view));
             state.updated = clock;
+            state.recent = recent;
             state.ticket = if state.is_kept { None } else { self.ticket(name, &view) };
         }
         Ok(view)
     }
+
+    /// Replaces the records `ids` in a view with their current `rows`, or removes those without one.
+    fn replace(&self, view: &mut V, name: &str, ids: &[String], rows: &[Stored]) -> Result<()> {
+        let records: Vec<V::Record> = self.database.decode(rows)?;
+        let mut outdated = BTreeSet::from_iter(ids);
+        let own = records.into_iter().filter(|it| V::WHOLE_TABLE || it.scope() == name);
+        let (known, new): (Vec<_>, Vec<_>) = own.partition(|it| view.has(it));
+
+        for record in known {
+            outdated.remove(&record.id());
+        }
+        outdated.into_iter().for_each(|id| view.remove(id));
+        new.into_iter().for_each(|it| view.insert(it));
+        self.check_size(name, view)
+    }
 }
 
 impl<V: View> Load<V> {
-    /// Reads the remaining records of the scope into the view, page by page.
+    const fn page<'a>(scope: &'a str, after: &'a str) -> Selection<'a> {
+        if V::WHOLE_TABLE {
+            Selection::Scan { after, limit: V::PAGE_ROWS }
+        } else {
+            Selection::Page { scope, after, limit: V::PAGE_ROWS }
+        }
+    }
+
+    /// Reads the remaining records of the scope into the view, page by page. `first_page` is the
+    /// answer for the next page, if that has been read already.
     async fn finish(
         &mut self,
         views: &Views<V>,
         snapshot: &mut Connection,
         scope: &str,
+        mut first_page: Option<&[Row]>,
     ) -> Result<()> {
         let database = &views.database;
         let mut turn = None;
@@ -503,12 +540,11 @@ impl<V: View> Load<V> {
                 turn = Some(within(UPDATE_DEADLINE, "waiting to load many records", wait).await?);
             }
 
-            let page = if V::WHOLE_TABLE {
-                Selection::Scan { after: &self.after, limit: V::PAGE_ROWS }
-            } else {
-                Selection::Page { scope, after: &self.after, limit: V::PAGE_ROWS }
+            let page = Self::page(scope, &self.after);
+            let rows = match first_page.take() {
+                Some(answer) => page.complete(snapshot, V::Record::TABLE, answer).await?,
+                None => select(snapshot, V::Record::TABLE, page).await?,
             };
-            let rows = select(snapshot, V::Record::TABLE, page).await?;
             let records: Vec<V::Record> = database.decode(&rows)?;
 
             let complete = records.len() < V::PAGE_ROWS;

@@ -20,13 +20,14 @@ use crate::{EngineError, Error, Result, note_round_trips};
 const STATEMENTS_PER_TRIP: usize = 256;
 
 /// One caller's use of a pooled connection, which is borrowed at the first round trip. That round
-/// trip is repeated if the borrowed connection turns out to be closed, so it must only read or
-/// start a transaction. Dropping this value rolls back an open transaction.
+/// trip is repeated if the borrowed connection turns out to be closed, unless it commits. So it
+/// must write only in a transaction. Dropping this value rolls back an open transaction.
 pub(crate) struct Connection {
     pool: Arc<Pool>,
     user: User,
     state: State,
     in_transaction: bool,
+    has_sent: bool,
     /// Whether statements are sent even if they need a table that is known to be locked.
     waits_for_tables: bool,
     /// Statements whose results are not needed. They are sent at the start of the next round trip.
@@ -59,6 +60,7 @@ impl Connection {
             user,
             state: State::Unused,
             in_transaction: false,
+            has_sent: false,
             // The list of locked tables can be out of date, and the poll must not fail because of a
             // lock that has already ended.
             waits_for_tables: user == User::Poll,
@@ -68,6 +70,11 @@ impl Connection {
 
     pub(crate) fn dialect(&self) -> &'static Dialect {
         self.pool.dialect
+    }
+
+    /// Whether any statement may have reached the database.
+    pub(crate) const fn has_sent(&self) -> bool {
+        self.has_sent
     }
 
     pub(crate) fn set_deadline(&mut self, deadline: Duration) {
@@ -241,12 +248,17 @@ impl Connection {
             let checkout = Box::pin(self.pool.check_out(self.user)).await;
             let checkout = checkout.inspect_err(|_| self.state = State::Closed)?;
             let (was_idle, epoch) = (checkout.was_idle, checkout.epoch);
+            if was_idle && checkout.link.is_closed() {
+                continue;
+            }
             self.state = State::Ready(checkout);
 
-            // The server may have closed the connection while it was idle.
+            // The server may have closed the connection while it was idle. But a commit may also
+            // have succeeded before the connection was lost, and so is never sent again.
+            let may_repeat = was_idle && !statements.iter().any(Statement::is_commit);
             match self.send_once(statements, answers).await {
                 Err(error)
-                    if was_idle && (error.is_disconnection() || epoch != self.pool.epoch()) =>
+                    if may_repeat && (error.is_disconnection() || epoch != self.pool.epoch()) =>
                 {
                     answers.clear();
                     self.state = State::Unused;
@@ -264,6 +276,7 @@ impl Connection {
     ) -> Result<()> {
         let pool = Arc::clone(&self.pool);
         let deadline = self.deadline;
+        self.has_sent = true;
         let checkout = self.start_round_trip()?;
         note_round_trips(1);
 
@@ -286,6 +299,13 @@ impl Connection {
                 // its locks routinely runs into `lock_timeout` and tries again.
                 pool.timeouts.fetch_add((!self.in_transaction).into(), Ordering::Relaxed);
                 self.release(checkout, !statements.last().is_some_and(Statement::ends_transaction));
+            }
+            Err(error) if error.is_failed_guard() => {
+                // SQLite has run none of the statements after the guard.
+                let has_ended = pool.dialect.engine == Engine::Postgres
+                    && statements.last().is_some_and(Statement::ends_transaction);
+                self.release(checkout, !has_ended);
+                return Err(Error::Outdated);
             }
             Err(error) => pool.note_failure(error),
         }

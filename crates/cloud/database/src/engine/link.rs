@@ -34,6 +34,11 @@ impl Link {
         })
     }
 
+    /// Whether the server is known to have closed the connection.
+    pub(super) fn is_closed(&self) -> bool {
+        matches!(self, Self::Postgres(client) if client.is_closed())
+    }
+
     pub(super) async fn close_when_answered(self) {
         if let Self::Postgres(client) = self {
             client.close_when_answered().await;

@@ -63,6 +63,10 @@ impl<'a> Statement<'a> {
         self.with(Value::Bytes(bytes))
     }
 
+    pub(super) fn is_commit(&self) -> bool {
+        self.sql == "COMMIT"
+    }
+
     pub(super) fn ends_transaction(&self) -> bool {
         matches!(&*self.sql, "COMMIT" | "END" | "ROLLBACK")
     }

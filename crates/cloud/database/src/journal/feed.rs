@@ -13,16 +13,17 @@ use tokio::sync::watch;
 
 use super::position::records;
 use super::{Change, decode, latest};
-use crate::engine::{Connection, Statement};
+use crate::engine::{Connection, Dialect, Row, Statement};
 use crate::{Database, EngineError, Error, Result, lock};
 
 /// The most revisions that one poll reads. A front end that is further behind empties its caches.
 const REVISIONS_PER_POLL: i64 = 2_000;
-/// The poll's query returns four kinds of rows. These values take the place of the revision number
+/// The poll's query returns five kinds of rows. These values take the place of the revision number
 /// in the rows that are not revisions.
 const UNNUMBERED: i64 = -1;
 const ROLE: i64 = -2;
 const STARTED: i64 = -3;
+const CLOCK: i64 = -4;
 
 /// A callback that receives the changes, or `None` if anything may have changed. It returns `false`
 /// to unsubscribe.
@@ -38,6 +39,8 @@ pub(crate) struct Feed {
     opened: Instant,
     /// When the last successful poll began, in milliseconds since `opened`.
     confirmed: AtomicU64,
+    /// The database's clock in the last successful poll, and when that answer arrived.
+    clock: Mutex<Option<(UnixMillis, Instant)>>,
 }
 
 /// The last revision that was published. If the journal later has other content under the same
@@ -89,6 +92,7 @@ impl Feed {
             continuity: Mutex::default(),
             opened: Instant::now(),
             confirmed: AtomicU64::new(0),
+            clock: Mutex::default(),
         }
     }
 
@@ -103,6 +107,11 @@ impl Feed {
     /// The point in the journal up to which every change has been published.
     pub(crate) fn cursor(&self) -> Option<Arc<Cursor>> {
         lock(&self.cursor).clone()
+    }
+
+    /// A time that the database's clock has reached by now, without asking the database.
+    pub(crate) fn earliest_now(&self) -> UnixMillis {
+        lock(&self.clock).map_or(UnixMillis::EPOCH, |(time, seen)| time + seen.elapsed())
     }
 
     pub(crate) fn forget_cursor(&self) {
@@ -141,6 +150,7 @@ impl Feed {
     pub(crate) async fn poll(&self, connection: &mut Connection) -> Result<Polled> {
         let began = u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
         let tail = read_tail(connection, self.cursor().as_deref(), "").await?;
+        *lock(&self.clock) = Some((tail.time, Instant::now()));
         if tail.changes.as_ref().is_none_or(|changes| !changes.is_empty()) {
             self.publish(tail.changes.as_deref());
         }
@@ -163,6 +173,7 @@ pub(super) struct Tail {
     pub(super) changes: Option<Vec<Change>>,
     cursor: Cursor,
     polled: Polled,
+    time: UnixMillis,
 }
 
 /// Reads the journal after the cursor `seen`. Only the rows whose text contains `word` are decoded,
@@ -172,9 +183,19 @@ pub(super) async fn read_tail(
     seen: Option<&Cursor>,
     word: &str,
 ) -> Result<Tail> {
+    let select = select_tail(connection.dialect(), seen, word);
+    parse_tail(&connection.fetch(select).await?, seen, word)
+}
+
+/// The revision from which the journal is read.
+fn first_revision(seen: Option<&Cursor>) -> i64 {
+    seen.map_or(-REVISIONS_PER_POLL - 1, |seen| seen.revision)
+}
+
+fn select_tail(dialect: &Dialect, seen: Option<&Cursor>, word: &str) -> Statement<'static> {
     // Every recent write of any account has an unnumbered row, so the database filters those rows
     // by the word instead of sending them all.
-    let (has_word, pattern) = (connection.dialect().contains)(2, word);
+    let (has_word, pattern) = (dialect.contains)(2, word);
 
     // The query reads from the cursor's revision on if that is recent enough. Otherwise it reads
     // only the latest revision, which becomes the new cursor.
@@ -183,19 +204,22 @@ pub(super) async fn read_tail(
            (SELECT CASE WHEN latest - $1 BETWEEN 0 AND {REVISIONS_PER_POLL} THEN $1 ELSE latest END FROM revision) \
          UNION ALL SELECT {UNNUMBERED}, body FROM (SELECT records AS body FROM unsealed) AS recent \
            WHERE {has_word} \
-         UNION ALL SELECT {ROLE}, {} UNION ALL SELECT {STARTED}, {}",
-        connection.dialect().role,
-        connection.dialect().started
+         UNION ALL SELECT {ROLE}, {} UNION ALL SELECT {STARTED}, {} \
+         UNION ALL SELECT {CLOCK}, CAST({} AS TEXT)",
+        dialect.role, dialect.started, dialect.now
     ));
-    let from = seen.map_or(-REVISIONS_PER_POLL - 1, |seen| seen.revision);
-    let rows = connection.fetch(select.integer(from).text(&pattern)).await?;
+    select.integer(first_revision(seen)).owned_text(pattern)
+}
 
+fn parse_tail(rows: &[Row], seen: Option<&Cursor>, word: &str) -> Result<Tail> {
+    let from = first_revision(seen);
     let mut polled = Polled { has_unnumbered: false, writable: false };
     let mut changes = Vec::new();
     let mut last = None;
     let mut started = "";
+    let mut time = UnixMillis::EPOCH;
     let mut continuous = false;
-    for row in &rows {
+    for row in rows {
         let (revision, records) = (row.integer(0)?, row.text(1)?);
         match revision {
             ROLE if records == "standby" => {
@@ -203,6 +227,7 @@ pub(super) async fn read_tail(
             }
             ROLE => polled.writable = records == "primary",
             STARTED => started = records,
+            CLOCK => time = records.parse().unwrap_or(time),
             UNNUMBERED => polled.has_unnumbered = true,
             _ => last = last.max(Some((revision, records))),
         }
@@ -217,23 +242,30 @@ pub(super) async fn read_tail(
     let (revision, records) = last.ok_or(EngineError::NoRow)?;
     let cursor = Cursor { revision, records: records.into(), server_started: started.into() };
     continuous &= seen.is_some_and(|seen| seen.server_started == started);
-    Ok(Tail { changes: continuous.then_some(changes), cursor, polled })
+    Ok(Tail { changes: continuous.then_some(changes), cursor, polled, time })
 }
 
 /// Returns the ids of the records in `table` that were written after the cursor `seen`, in one
-/// scope or in all. Returns `None` if the journal does not continue from that cursor.
+/// scope or in all. The ids are `None` if the journal does not continue from that cursor.
+///
+/// The same round trip runs the statement `also`, whose rows are returned too.
 pub(crate) async fn unseen(
     connection: &mut Connection,
     seen: Option<&Cursor>,
     table: &str,
     scope: Option<&str>,
-) -> Result<Option<Vec<String>>> {
-    let changes = read_tail(connection, seen, &serde_json::to_string(scope.unwrap_or(table))?)
-        .await?
-        .changes;
+    also: Option<Statement<'_>>,
+) -> Result<(Option<Vec<String>>, Vec<Row>)> {
+    let word = serde_json::to_string(scope.unwrap_or(table))?;
+    let select = select_tail(connection.dialect(), seen, &word);
+    let statements = Vec::from_iter([select].into_iter().chain(also));
+    let mut answers = connection.fetch_all(statements).await?.into_iter();
+
+    let changes = parse_tail(&answers.next().unwrap_or_default(), seen, &word)?.changes;
     let wanted =
         |change: &Change| change.table == table && scope.is_none_or(|it| change.scope == it);
-    Ok(changes.map(|changes| changes.into_iter().filter(wanted).map(|change| change.id).collect()))
+    let ids = changes.map(|it| it.into_iter().filter(wanted).map(|change| change.id).collect());
+    Ok((ids, answers.next().unwrap_or_default()))
 }
 
 impl Database {

@@ -3,6 +3,9 @@
 //! A spawned task takes the lock and fetches the reads that all members of the group have named. It
 //! then gives each member in turn a [`Transaction`], which sees the writes of the earlier members,
 //! and finally commits for all. No member's commit returns before that.
+//!
+//! Only a group of one presumes its rows. A larger group already shares its round trips, and one
+//! member's wrong presumption would fail all the others.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,11 +15,14 @@ use tokio::sync::{Mutex, oneshot, watch};
 
 use super::session::Session;
 use super::{Mode, Transaction};
+use crate::engine::Boxed;
 use crate::error::closed;
 use crate::lock_deadline::{LOCK_WAIT, LockDeadline};
 use crate::locks::Exclude;
 use crate::round_trips::counted;
-use crate::{Database, Error, Reads, Result, count_round_trips, journal, lock, note_round_trips};
+use crate::{
+    Database, Error, Reads, Result, count_round_trips, journal, lock, note_round_trips, presumption,
+};
 
 /// Bounds how long a group holds its lock, and how much it writes at once.
 const MEMBERS_MAX: usize = 64;
@@ -40,10 +46,25 @@ impl Lock {
 type Counted<T> = (Result<T>, u32);
 type Member = oneshot::Sender<Counted<Transaction>>;
 
-/// The callers that wait for a group, by lock. For each entry, a task has been spawned that will
+struct Caller {
+    reads: Reads,
+    may_presume: bool,
+    member: Member,
+}
+
+/// Spawns the task of a group when it is dropped.
+struct Start<'a>(&'a Database, &'a Lock);
+
+impl Drop for Start<'_> {
+    fn drop(&mut self) {
+        self.0.start_group(self.1.clone());
+    }
+}
+
+/// The callers that wait for a group, by lock. For each entry, a task is spawned that will
 /// take the first callers as its members.
 #[derive(Default)]
-pub(crate) struct Waiting(std::sync::Mutex<HashMap<Lock, Vec<(Reads, Member)>>>);
+pub(crate) struct Waiting(std::sync::Mutex<HashMap<Lock, Vec<Caller>>>);
 
 /// The future result of a shared transaction's commit.
 #[derive(Clone)]
@@ -76,13 +97,24 @@ impl Database {
         self.join(Lock::Named(lock.into()), reads).await
     }
 
+    fn join(&self, key: Lock, reads: Reads) -> Boxed<'_, Transaction> {
+        Box::pin(presumption::begin(reads, move |reads, may_presume| {
+            self.join_a_group(key, reads, may_presume)
+        }))
+    }
+
     /// Joins the next group, and tries again if that group fails for a reason that need not apply
     /// to this caller. The caller's own deadline bounds all attempts.
-    async fn join(&self, key: Lock, reads: Reads) -> Result<Transaction> {
+    async fn join_a_group(
+        &self,
+        key: Lock,
+        reads: Reads,
+        may_presume: bool,
+    ) -> Result<Transaction> {
         let join = async {
             loop {
                 reads.check_tables(&self.shared.pool.table_locks)?;
-                match self.join_next_group(&key, reads.clone()).await {
+                match self.join_next_group(&key, reads.clone(), may_presume).await {
                     // The locked table may be one that only another member reads, and the group's
                     // deadline may be earlier than this caller's.
                     Err(Error::TableLocked(table)) if !journal::TABLES.contains(&&*table) => {}
@@ -94,15 +126,24 @@ impl Database {
         LockDeadline::current().bound(join).await
     }
 
-    async fn join_next_group(&self, key: &Lock, reads: Reads) -> Result<Transaction> {
+    async fn join_next_group(
+        &self,
+        key: &Lock,
+        reads: Reads,
+        may_presume: bool,
+    ) -> Result<Transaction> {
         let (member, turn) = oneshot::channel();
-        {
+        let is_first = {
             let mut waiting = lock(&self.shared.waiting.0);
             let callers = waiting.entry(key.clone()).or_default();
-            callers.push((reads, member));
-            if callers.len() == 1 {
-                self.start_group(key.clone());
-            }
+            callers.push(Caller { reads, may_presume, member });
+            callers.len() == 1
+        };
+
+        // The other writes of this task get to join before the group starts, so that they share it.
+        if is_first {
+            let _start = Start(self, key);
+            tokio::task::yield_now().await;
         }
 
         let (transaction, trips) = turn.await.map_err(closed)?;
@@ -115,32 +156,40 @@ impl Database {
         tokio::spawn(async move { count_round_trips(database.run_group(&key)).await });
     }
 
-    /// Takes the waiting callers as members, and combines their reads. Callers beyond the group's
-    /// size are left to a new group.
-    fn take_members(&self, key: &Lock) -> (Reads, Vec<Member>) {
+    /// Takes the waiting callers. Those beyond the group's size are left to a new group.
+    fn take_callers(&self, key: &Lock) -> Vec<Caller> {
         let mut waiting = lock(&self.shared.waiting.0);
         let mut callers = waiting.remove(key).unwrap_or_default();
-        callers.retain(|(_, member)| !member.is_closed());
+        callers.retain(|caller| !caller.member.is_closed());
         if callers.len() > MEMBERS_MAX {
             waiting.insert(key.clone(), callers.split_off(MEMBERS_MAX));
             self.start_group(key.clone());
         }
-        drop(waiting);
-
-        let (reads, members): (Vec<_>, _) = callers.into_iter().unzip();
-        (reads.into_iter().fold(Reads::default(), Reads::and), members)
+        callers
     }
 
     async fn run_group(&self, key: &Lock) {
         let turn = self.turn(key.exclude()).await;
-        let (reads, members) = self.take_members(key);
-        if members.is_empty() {
-            return;
-        }
+        let callers = self.take_callers(key);
+        let presumed = match &callers[..] {
+            [] => return,
+            [Caller { reads, may_presume: true, .. }] => {
+                let memory = lock(&self.shared.presumptions.memory);
+                reads.presume(|table, id| memory.recall(table, id))
+            }
+            _ => None,
+        };
+
+        let (reads, members): (Vec<_>, Vec<_>) =
+            callers.into_iter().map(|it| (it.reads, it.member)).unzip();
+        let reads = reads.into_iter().fold(Reads::default(), Reads::and);
 
         let begun = async {
             let turn = turn?.for_calls(members.len());
-            Session::begin(self, key.exclude(), turn, &reads).await
+            match presumed {
+                Some(rows) => Ok(Session::presume(self, key.exclude(), turn, rows)),
+                None => Session::begin(self, key.exclude(), turn, &reads).await,
+            }
         };
         match begun.await {
             Ok(session) => self.serve(session, members).await,
@@ -150,7 +199,8 @@ impl Database {
         }
     }
 
-    async fn serve(&self, session: Session, members: Vec<Member>) {
+    async fn serve(&self, mut session: Session, members: Vec<Member>) {
+        session.is_remembered = true;
         let shared = Arc::new(Mutex::new(session));
         let (end, outcome) = watch::channel(None);
         let trips = counted();

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each bracket is one round trip. A row that was not named takes another round trip when it is
-//! first read, put or deleted.
+//! first read, put or deleted. `presumption` saves the first round trip.
 //!
 //! A [`Transaction`] is one caller's handle on a `Session`, which is the transaction in the
 //! database. A caller either has the session alone, or shares it in turn with other callers of the
@@ -24,13 +24,15 @@ use tokio::sync::OwnedMutexGuard;
 
 pub use self::group::Outcome;
 pub(crate) use self::group::Waiting;
-use self::session::Session;
+use self::session::{Session, Source};
 use crate::engine::{Access, Boxed, Connection, Engine, Statement};
+use crate::presumption::Attempt;
+use crate::reads::Fetched;
 use crate::records::{BATCH_ROWS, Selection, Stored, placeholders};
 use crate::slices::{DELETION_ROWS, Slices};
 use crate::unknown::Type;
 use crate::writes::Write;
-use crate::{Database, Error, Range, Reads, Record, Result, Writes};
+use crate::{Database, Error, Found, Range, Reads, Record, Result, Writes};
 
 /// The longest id and scope together. PostgreSQL can refuse an index row of 2,704 bytes or more.
 const KEY_BYTES_MAX: usize = 2_600;
@@ -40,6 +42,8 @@ pub struct Transaction {
     session: OwnedMutexGuard<Session>,
     database: Database,
     mode: Mode,
+    /// The attempt that the commit settles, if the transaction has presumed its rows.
+    pub(crate) attempt: Option<Attempt>,
     /// The rows that this transaction has deleted, by table and id. If it puts a record under the
     /// same id again, that record inherits the deleted row's unknown members.
     deleted: HashMap<(&'static str, String), Stored>,
@@ -57,8 +61,53 @@ enum Mode {
 
 impl Transaction {
     fn new(database: &Database, session: OwnedMutexGuard<Session>, mode: Mode) -> Self {
-        let (deleted, bytes, written_bytes, growth) = Default::default();
-        Self { session, database: database.clone(), mode, deleted, bytes, written_bytes, growth }
+        Self {
+            session,
+            database: database.clone(),
+            mode,
+            attempt: None,
+            deleted: HashMap::new(),
+            bytes: 0,
+            written_bytes: 0,
+            growth: HashMap::new(),
+        }
+    }
+
+    /// Whether the transaction has started from remembered rows, which its commit must confirm.
+    #[must_use]
+    pub fn is_presumed(&self) -> bool {
+        matches!(self.session.source, Source::Presumed { .. })
+    }
+
+    /// Fails with [`Error::Outdated`] unless the transaction sees exactly these rows.
+    pub(crate) async fn compare(&mut self, premises: &Fetched) -> Result<()> {
+        self.prefetch(&premises.names()).await?;
+        let holds = premises.rows().all(|(table, id, row)| self.session.row(table, id) == row);
+        if holds { Ok(()) } else { Err(Error::Outdated) }
+    }
+
+    /// Fetches `reads` in one round trip, so that their later use needs none.
+    pub fn prefetch<'a>(&'a mut self, reads: &'a Reads) -> Boxed<'a, ()> {
+        Box::pin(self.session.read(reads))
+    }
+
+    /// Returns a copy of the single records that `reads` names. `database` must be the transaction's.
+    pub async fn copy<'a>(&mut self, database: &'a Database, reads: &Reads) -> Result<Found<'a>> {
+        self.prefetch(reads).await?;
+
+        let mut rows = Fetched::default();
+        for (table, id) in reads.ids() {
+            rows.note(table, id.clone(), self.session.row(table, id).cloned());
+        }
+        Ok(Found::new(database, rows))
+    }
+
+    /// Makes a rehearsal take each list and count to be empty, which saves their round trips. A
+    /// refusal of such a rehearsal is not reliable.
+    pub fn guess_lists(&mut self) {
+        if let Source::Rehearsal(rehearsal) = &mut self.session.source {
+            rehearsal.guesses = true;
+        }
     }
 
     const fn is_rehearsal(&self) -> bool {
@@ -84,7 +133,10 @@ impl Transaction {
     /// Ends a rehearsal, and returns the reads that the same code is likely to need in a real
     /// transaction.
     pub fn into_reads(mut self) -> Reads {
-        self.session.rehearsed.take().unwrap_or_default()
+        match &mut self.session.source {
+            Source::Rehearsal(rehearsal) => std::mem::take(&mut rehearsal.reads),
+            Source::Locked | Source::Presumed { .. } => Reads::default(),
+        }
     }
 
     /// The size of the records that were read and put so far.
@@ -172,14 +224,17 @@ impl Transaction {
         Box::pin(self.session.count(range))
     }
 
+    /// Whether a range has fewer than `limit` records. Name the range with [`Reads::quota`].
+    pub fn has_fewer(&mut self, range: Range, limit: usize) -> Boxed<'_, bool> {
+        Box::pin(self.session.has_fewer(range, limit))
+    }
+
     /// Takes the additional lock `name` before the next read or write, to protect records that
     /// several accounts share. Locks must always be taken in the same order, so a transaction that
     /// shares its commit with other callers must not call this.
     pub fn lock(&mut self, name: &str) {
         debug_assert!(!matches!(self.mode, Mode::Shared { .. }), "its order is not known");
-        if !self.is_rehearsal() {
-            self.session.lock(name);
-        }
+        self.session.lock(name);
     }
 
     /// See [`Database::now`].
@@ -229,11 +284,10 @@ impl Transaction {
     /// Applies the writes in their order.
     pub fn apply(&mut self, writes: Writes) -> Boxed<'_, ()> {
         Box::pin(async move {
-            match &mut self.session.rehearsed {
-                Some(rehearsed) => *rehearsed = std::mem::take(rehearsed).written_by(&writes),
-                None => {
-                    self.session.read_rows(Vec::from_iter(writes.0.iter().map(Write::row))).await?;
-                }
+            if self.is_rehearsal() {
+                self.session.note_reads(&Reads::default().written_by(&writes));
+            } else {
+                self.session.read_rows(Vec::from_iter(writes.0.iter().map(Write::row))).await?;
             }
 
             for write in writes.0 {
@@ -387,8 +441,8 @@ impl Transaction {
 
     /// Makes the writes durable, and invalidates this process's caches before it returns.
     pub fn commit(self) -> Boxed<'static, ()> {
-        let Self { mut session, mode, .. } = self;
-        Box::pin(async move {
+        let Self { mut session, mode, attempt, .. } = self;
+        let commit = async move {
             match mode {
                 Mode::Rehearsal => Ok(()),
                 Mode::Alone => session.commit().await,
@@ -398,6 +452,11 @@ impl Transaction {
                     outcome.committed().await
                 }
             }
-        })
+        };
+
+        match attempt {
+            Some(attempt) => Box::pin(attempt.settle(commit)),
+            None => Box::pin(commit),
+        }
     }
 }

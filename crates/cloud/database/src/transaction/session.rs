@@ -5,12 +5,31 @@ use super::staged::Staged;
 use crate::engine::{Connection, Purpose, Statement};
 use crate::journal::{self, Change};
 use crate::locks::{Exclude, Turn, Writer, advisory_lock};
+use crate::presumption::{count_guard, row_guards, time_guard};
 use crate::reads::Fetched;
 use crate::records::{Selection, Stored, select};
-use crate::{Database, Engine, EngineError, Error, Range, Reads, Result};
+use crate::{Database, Engine, EngineError, Error, Range, Reads, Result, lock};
 
 /// When the remembered rows exceed this size, the session forgets them.
 const FETCHED_BYTES_MAX: usize = 4 << 20;
+
+/// Where a session's rows come from.
+pub(super) enum Source {
+    /// The database, under the locks.
+    Locked,
+    /// This process's memory, until a round trip is needed. The guards go ahead of that round trip.
+    Presumed { is_wanted: bool },
+    /// The database, without a lock.
+    Rehearsal(Rehearsal),
+}
+
+#[derive(Default)]
+pub(super) struct Rehearsal {
+    /// All reads that were needed so far.
+    pub(super) reads: Reads,
+    /// Whether lists and counts are taken to be empty instead of being read.
+    pub(super) guesses: bool,
+}
 
 pub(super) struct Session {
     writer: Writer,
@@ -25,8 +44,11 @@ pub(super) struct Session {
     numbers_changes: bool,
     /// Whether writes were handed to the connection since [`Self::keep`], and so cannot be undone.
     has_flushed: bool,
-    /// In a rehearsal, all reads that were needed so far. `None` in a real transaction.
-    pub(super) rehearsed: Option<Reads>,
+    /// Whether later attempts may presume this session's rows.
+    pub(super) is_remembered: bool,
+    /// The further locks that were taken at the start.
+    locks: Vec<String>,
+    pub(super) source: Source,
 }
 
 impl Session {
@@ -39,12 +61,32 @@ impl Session {
     ) -> Result<Self> {
         let (writer, fetched) = database.begin_in(turn, Purpose::Write, exclude, reads).await?;
         let numbers_changes = matches!(exclude, Exclude::Everyone);
-        Ok(Self { fetched, numbers_changes, ..Self::new(database, writer) })
+        let is_remembered = matches!(exclude, Exclude::Call(_));
+        let locks = reads.locks.clone();
+        Ok(Self { fetched, numbers_changes, is_remembered, locks, ..Self::new(database, writer) })
+    }
+
+    /// Starts from the `presumed` rows, without a round trip. The locks and the guards of those rows
+    /// precede every other statement.
+    pub(super) fn presume(
+        database: &Database,
+        exclude: Exclude<'_>,
+        turn: Turn,
+        presumed: Fetched,
+    ) -> Self {
+        let mut writer = database.begin_later(turn, exclude);
+        let in_time = time_guard(writer.connection.dialect(), database.shared.feed.earliest_now());
+        for guard in row_guards(&presumed).into_iter().chain([in_time]) {
+            writer.connection.defer(guard);
+        }
+
+        let source = Source::Presumed { is_wanted: false };
+        Self { fetched: presumed, source, ..Self::new(database, writer) }
     }
 
     /// Starts a rehearsal on `writer`, which must not be in a transaction.
     pub(super) fn rehearse(database: &Database, writer: Writer) -> Self {
-        Self { rehearsed: Some(Reads::default()), ..Self::new(database, writer) }
+        Self { source: Source::Rehearsal(Rehearsal::default()), ..Self::new(database, writer) }
     }
 
     fn new(database: &Database, writer: Writer) -> Self {
@@ -56,18 +98,39 @@ impl Session {
             changes: Vec::new(),
             numbers_changes: false,
             has_flushed: false,
-            rehearsed: None,
+            is_remembered: false,
+            locks: Vec::new(),
+            source: Source::Locked,
         }
+    }
+
+    /// In a rehearsal, notes that the real transaction will need `reads`.
+    pub(super) fn note_reads(&mut self, reads: &Reads) {
+        if let Source::Rehearsal(rehearsal) = &mut self.source {
+            rehearsal.reads = std::mem::take(&mut rehearsal.reads).and(reads.clone());
+        }
+    }
+
+    /// Returns whether the list or count in `reads` is to be taken as empty, and notes it if so.
+    fn guess(&mut self, reads: &Reads) -> bool {
+        let guesses = matches!(self.source, Source::Rehearsal(Rehearsal { guesses: true, .. }));
+        if guesses {
+            self.note_reads(reads);
+        }
+        guesses
     }
 
     /// Fetches those of the `reads` that the session does not remember, so that [`Self::row`] can
     /// answer for them.
     pub(super) async fn read(&mut self, reads: &Reads) -> Result<()> {
-        if let Some(rehearsed) = &mut self.rehearsed {
-            *rehearsed = std::mem::take(rehearsed).and(reads.clone());
-        }
+        self.note_reads(reads);
         if self.fetched.bytes() > FETCHED_BYTES_MAX {
             self.fetched = Fetched::default();
+        }
+
+        // Even a fetch of nothing would send the deferred locks and guards.
+        if matches!(self.source, Source::Presumed { .. }) && self.fetched.covers(reads) {
+            return Ok(());
         }
         self.fetched.fill(&mut self.writer.connection, reads).await
     }
@@ -106,7 +169,10 @@ impl Session {
         selection: Selection<'_>,
     ) -> Result<Vec<Stored>> {
         let stored = if let Selection::Scope(scope) = selection {
-            self.read(&Reads::default().list_of(table, scope)).await?;
+            let reads = Reads::default().list_of(table, scope);
+            if !self.guess(&reads) {
+                self.read(&reads).await?;
+            }
             self.fetched.list(table, scope).to_vec()
         } else {
             let wider = selection.with_more_rows(self.staged.len(table));
@@ -118,13 +184,35 @@ impl Session {
     }
 
     pub(super) async fn count(&mut self, range: Range) -> Result<usize> {
-        self.read(&Reads::default().count(range.clone())).await?;
+        let reads = Reads::default().count(range.clone());
+        if self.guess(&reads) {
+            return Ok(0);
+        }
+
+        self.read(&reads).await?;
         let stored = self.fetched.count(&range).ok_or(EngineError::NoRow)?;
         Ok(self.staged.count(&range, stored))
     }
 
+    /// Whether `range` has fewer than `limit` rows. A session that presumes its rows presumes this
+    /// too, unless it has itself written to the table.
+    pub(super) async fn has_fewer(&mut self, range: Range, limit: usize) -> Result<bool> {
+        if matches!(self.source, Source::Presumed { .. }) && self.staged.len(range.table) == 0 {
+            self.writer.connection.defer(count_guard(&range, limit));
+            return Ok(true);
+        }
+        Ok(self.count(range).await? < limit)
+    }
+
     /// Takes the advisory lock `name` with the next round trip.
     pub(super) fn lock(&mut self, name: &str) {
+        if let Source::Rehearsal(rehearsal) = &mut self.source {
+            return rehearsal.reads.locks.push(name.into());
+        }
+        if self.locks.iter().any(|held| held == name) {
+            return;
+        }
+
         // The lock's previous holder may have changed rows that were read before the lock was
         // taken.
         self.fetched = Fetched::default();
@@ -172,6 +260,9 @@ impl Session {
     pub(super) fn keep(&mut self) {
         self.staged.keep();
         self.has_flushed = false;
+        if let Source::Presumed { is_wanted } = &mut self.source {
+            *is_wanted = true;
+        }
     }
 
     /// Undoes the writes since [`Self::keep`]. If any were already handed to the connection, the
@@ -186,10 +277,37 @@ impl Session {
 
     /// Makes the writes durable, and invalidates this process's caches before it returns.
     pub(super) async fn commit(&mut self) -> Result<()> {
+        // The caller has given up, and its attempt will be repeated under the lock.
+        if matches!(self.source, Source::Presumed { is_wanted: false }) {
+            self.writer.connection.close();
+            return Err(Error::Outdated);
+        }
+
+        let mut rows = Fetched::default();
+        if self.is_remembered {
+            rows = std::mem::take(&mut self.fetched);
+            self.staged
+                .rows()
+                .for_each(|(table, id, row)| rows.note(table, id.into(), row.cloned()));
+        }
+        let committed = self.send_commit().await;
+
+        // After a failure, it is unknown which of the rows are current.
+        let mut memory = lock(&self.database.shared.presumptions.memory);
+        self.changes.iter().for_each(|change| memory.forget(&change.table, &change.id));
+        match committed {
+            Ok(()) => memory.note_all(rows.rows()),
+            Err(_) => rows.rows().for_each(|(table, id, _)| memory.forget(table, id)),
+        }
+        committed
+    }
+
+    async fn send_commit(&mut self) -> Result<()> {
         // This queues the staged writes, and collects their changes.
         self.connection();
         let connection = &mut self.writer.connection;
         if self.changes.is_empty() {
+            // This round trip also carries any guards, because the caller's answer depends on them.
             return connection.rollback().await;
         }
 
@@ -202,9 +320,10 @@ impl Session {
         let committed = self.database.commit(&mut self.writer).await;
 
         // The caches are invalidated even after a failure, because a commit whose answer was lost
-        // may have succeeded. A commit that ran into a lock has certainly failed. The caches then
-        // keep their records, which they might be unable to read again.
-        if !committed.as_ref().is_err_and(Error::is_locked_out) {
+        // may have succeeded. If the commit has certainly failed, the caches keep their records,
+        // which they might be unable to read again.
+        let has_failed = committed.as_ref().is_err_and(Error::rules_out_commit);
+        if !has_failed && self.writer.connection.has_sent() {
             self.database.shared.feed.publish(Some(&self.changes));
         }
         committed

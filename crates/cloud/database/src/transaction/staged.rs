@@ -44,6 +44,13 @@ impl Staged {
         Some(self.tables.get(table)?.get(id)?.row.as_ref())
     }
 
+    /// The staged versions of all rows, each with its table and id.
+    pub(super) fn rows(&self) -> impl Iterator<Item = (&str, &str, Option<&Stored>)> {
+        self.tables.iter().flat_map(|(table, rows)| {
+            rows.iter().map(|(id, pending)| (table.as_str(), id.as_str(), pending.row.as_ref()))
+        })
+    }
+
     /// Stages a put, or a deletion if `row` is `None`. `scope` is the row's scope before this
     /// write, or `None` if the row does not exist.
     pub(super) fn set(

@@ -9,7 +9,7 @@ use super::session::Session;
 use super::{Mode, Transaction};
 use crate::engine::Boxed;
 use crate::locks::Exclude;
-use crate::{Database, Reads, Record, Result};
+use crate::{Database, Reads, Record, Result, presumption};
 
 impl Database {
     /// Starts a transaction that excludes every other writer, so such transactions must be rare and
@@ -38,11 +38,11 @@ impl Database {
     }
 
     fn transaction<'a>(&'a self, exclude: Exclude<'a>, reads: Reads) -> Boxed<'a, Transaction> {
-        Box::pin(async move {
+        Box::pin(presumption::begin(reads, move |reads, _| async move {
             let turn = self.turn(exclude).await?;
             let session = Session::begin(self, exclude, turn, &reads).await?;
             Ok(self.own(session, Mode::Alone).await)
-        })
+        }))
     }
 
     async fn own(&self, session: Session, mode: Mode) -> Transaction {

@@ -6,6 +6,7 @@ mod authentication;
 mod completeness;
 mod large_scopes;
 mod locks;
+mod presumptions;
 mod servers;
 mod shared_loads;
 mod transactions;

@@ -70,6 +70,10 @@ impl Client {
         Ok(Self { client, task: Task(task), failure })
     }
 
+    pub(in crate::engine) fn is_closed(&self) -> bool {
+        self.client.is_closed()
+    }
+
     /// Closes the connection gracefully. Once its client is dropped, the driver reads the
     /// outstanding answers and then ends the session.
     pub(in crate::engine) async fn close_when_answered(self) {
@@ -79,8 +83,8 @@ impl Client {
     }
 
     /// Sends the statements, and appends the rows of each to `answers`. If the server ends a
-    /// statement at one of its time limits, the remaining answers are still read, so that the
-    /// connection can be used again.
+    /// statement at one of its time limits, or a guard fails, the remaining answers are still read,
+    /// so that the connection can be used again.
     pub(in crate::engine) async fn fetch(
         &self,
         statements: &[Statement<'_>],
@@ -99,7 +103,7 @@ impl Client {
             }
         }
 
-        let mut expired = None;
+        let mut aborted = None;
         for (early, answer) in sent {
             let rows = match early {
                 Poll::Ready(rows) => rows,
@@ -108,13 +112,15 @@ impl Client {
             match rows {
                 Err(error) if error.is_disconnection() => return Err(error),
                 // The transaction is aborted, so the server refuses the rest at once.
-                _ if expired.is_some() => {}
+                _ if aborted.is_some() => {}
                 Ok(rows) => answers.push(rows),
-                Err(error) if error.is_server_timeout() => expired = Some(error),
+                Err(error) if error.is_server_timeout() || error.is_failed_guard() => {
+                    aborted = Some(error);
+                }
                 Err(error) => return Err(error),
             }
         }
-        expired.map_or(Ok(()), Err)
+        aborted.map_or(Ok(()), Err)
     }
 
     async fn fetch_one(&self, statement: &Statement<'_>) -> Result<Vec<Row>> {
