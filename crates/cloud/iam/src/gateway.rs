@@ -10,6 +10,7 @@ use casemate_aws_wire::{Code, Error, Output, Protocol, Region, Result};
 use casemate_database::{Database, as_one_call, count_round_trips, note_round_trips};
 use casemate_events::EventLog;
 
+use crate::attempts::is_repeatable;
 use crate::call::Call;
 use crate::events::CallLog;
 use crate::operation::Effect;
@@ -163,10 +164,8 @@ impl Gateway {
         call.details().operation = Some((name, effect));
         let mut recorder = Recorder { events: &self.events, service: name, call, outcome: None };
 
-        let mut reply = service.call(call);
-        if admission.is_some() {
-            reply = as_write(call, reply);
-        }
+        let mut reply =
+            if admission.is_some() { self.write(service, call) } else { service.call(call) };
         if tracing::enabled!(target: ROUND_TRIPS, tracing::Level::DEBUG) {
             reply = counting_round_trips(name, call, reply);
         }
@@ -182,15 +181,19 @@ impl Gateway {
         recorder.outcome = Some(result.as_ref().map(drop).map_err(translate));
         result
     }
-}
 
-/// Wraps the reply to a write. All of the call's lock waits share one deadline. If the call has
-/// seen uncommitted writes of other calls, the reply waits until those have committed.
-fn as_write<'a>(call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {
-    Box::pin(as_one_call(async move {
-        let result = reply.await;
-        call.await_basis().await.and(result)
-    }))
+    /// Performs a write. All of the call's lock waits share one deadline. If the call has seen
+    /// uncommitted writes of other calls, the reply waits until those have committed.
+    fn write<'a>(&'a self, service: &'a dyn Service, call: &'a Call<'a>) -> Reply<'a> {
+        Box::pin(as_one_call(async move {
+            let result = if is_repeatable(service.info().name, call.operation) {
+                call.attempt(&self.database, || service.call(call)).await
+            } else {
+                service.call(call).await
+            };
+            call.await_basis().await.and(result)
+        }))
+    }
 }
 
 fn counting_round_trips<'a>(service: &'a str, call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {

@@ -29,6 +29,7 @@
 
 mod accounts;
 mod api;
+mod attempts;
 mod audience;
 mod authentication;
 mod builtin;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use casemate_aws_wire::{AccountId, Arn, Result};
-use casemate_database::{Database, Reads, Record};
+use casemate_database::{Database, Found, Reads, Record};
 use serde::{Deserialize, Serialize};
 
 use crate::policy::{Principal, PrincipalIds};
@@ -79,8 +79,8 @@ pub struct Binding {
     pub first_missing: Option<usize>,
 }
 
-/// Looks up the accounts, users and roles among `principals`.
-pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<Binding> {
+/// Returns the ARNs among `principals`, and the ids of the accounts among them.
+fn split<'a>(principals: &[&'a Principal]) -> (BTreeSet<&'a String>, Vec<String>) {
     let mut arns = BTreeSet::new();
     let mut accounts = BTreeSet::new();
     for principal in principals {
@@ -90,21 +90,53 @@ pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<Bind
             Principal::Everyone | Principal::External(_) => {}
         }
     }
-    let accounts = Vec::from_iter(accounts);
-    let entities = record_ids(&arns);
+    (arns, Vec::from_iter(accounts))
+}
 
+/// Names the first batch of the users and roles that `arns` name.
+fn first_batch(arns: &BTreeSet<&String>) -> Reads {
+    Reads::default().records::<Identity>(record_ids(arns).into_iter().take(VERIFIED_BATCH))
+}
+
+/// Returns the records with these ids, and reads those that `found` does not cover.
+async fn look_up<R: Record>(
+    database: &Database,
+    found: &Found<'_>,
+    ids: Vec<String>,
+) -> Result<Vec<R>> {
+    let (covered, rest): (Vec<_>, Vec<_>) = ids.into_iter().partition(|id| found.covers::<R>(id));
+    let mut records = found.get_many(&covered)?;
+    for ids in rest.chunks(VERIFIED_BATCH) {
+        records.extend(database.get_many::<R>(ids).await?);
+    }
+    Ok(records)
+}
+
+/// Names the records with which [`bind_with`] needs no round trip, for all but long policies.
+pub(crate) fn reads_to_bind(principals: &[&Principal]) -> Reads {
+    let (arns, accounts) = split(principals);
+    first_batch(&arns).records::<Account>(accounts)
+}
+
+/// Looks up the accounts, users and roles among `principals`.
+pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<Binding> {
+    let found = database.read_or_presume(&reads_to_bind(principals)).await?;
+    bind_with(database, &found, principals).await
+}
+
+/// Like [`bind`], with records that were read ahead.
+pub(crate) async fn bind_with(
+    database: &Database,
+    found: &Found<'_>,
+    principals: &[&Principal],
+) -> Result<Binding> {
     // The binding decides to whom a Deny applies, so read whole records and verify their MACs. A
     // forged id must not get into it.
-    let (first, rest) = entities.split_at(entities.len().min(VERIFIED_BATCH));
-    let reads = Reads::default().records::<Account>(accounts.iter().cloned());
-    let found = database.read_all(&reads.records::<Identity>(first.iter().cloned())).await?;
-    let mut identities = found.get_many::<Identity>(first)?;
-    for ids in rest.chunks(VERIFIED_BATCH) {
-        identities.extend(database.get_many::<Identity>(ids).await?);
-    }
+    let (arns, accounts) = split(principals);
+    let identities = look_up(database, found, record_ids(&arns)).await?;
+    let accounts = look_up::<Account>(database, found, accounts).await?;
 
     let ids = current_ids(arns, identities);
-    let accounts = found.get_many::<Account>(&accounts)?;
     let accounts = BTreeSet::from_iter(accounts.iter().map(|account| &account.id));
     let first_missing = principals.iter().position(|principal| match principal {
         Principal::Everyone | Principal::External(_) => false,
@@ -130,13 +162,35 @@ pub async fn deleted_of_each(
     database: &Database,
     bindings: &[&PrincipalIds],
 ) -> Result<Vec<PrincipalIds>> {
-    let arns = bindings.iter().flat_map(|ids| ids.0.keys()).collect();
-    let found = database.get_heads(&record_ids(&arns), "created").await?;
-    let current = current_ids(arns, found);
+    let found = database.get_heads(&record_ids(&bound_arns(bindings)), "created").await?;
+    Ok(deleted_among(bindings, found))
+}
+
+/// Names the records with which [`deleted_with`] needs no round trip, for all but long policies.
+pub(crate) fn reads_of_bound(bindings: &[&PrincipalIds]) -> Reads {
+    first_batch(&bound_arns(bindings))
+}
+
+/// Like [`deleted_of_each`], with records that were read ahead.
+pub(crate) async fn deleted_with(
+    database: &Database,
+    found: &Found<'_>,
+    bindings: &[&PrincipalIds],
+) -> Result<Vec<PrincipalIds>> {
+    let found = look_up(database, found, record_ids(&bound_arns(bindings))).await?;
+    Ok(deleted_among(bindings, found))
+}
+
+fn bound_arns<'a>(bindings: &[&'a PrincipalIds]) -> BTreeSet<&'a String> {
+    bindings.iter().flat_map(|ids| ids.0.keys()).collect()
+}
+
+fn deleted_among(bindings: &[&PrincipalIds], found: Vec<Identity>) -> Vec<PrincipalIds> {
+    let current = current_ids(bound_arns(bindings), found);
     let deleted = |ids: &&PrincipalIds| {
         let mut deleted = PrincipalIds::clone(ids);
         deleted.0.retain(|arn, id| current.0.get(arn) != Some(id));
         deleted
     };
-    Ok(bindings.iter().map(deleted).collect())
+    bindings.iter().map(deleted).collect()
 }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use casemate_aws_wire::AccountId;
 
 /// Counts below this are never cached, so a small quota is enforced exactly.
-const REUSED_FROM: usize = 1_000;
+pub(crate) const REUSED_FROM: usize = 1_000;
 const REUSE_PER_SESSION: Duration = Duration::from_micros(100);
 
 /// Whose sessions are counted: an account, and either one of its principals or `None` for the whole
@@ -37,12 +37,18 @@ impl SessionCounts {
         self.counts().get(holder).filter(|it| now < it.valid_until).map(|it| it.sessions)
     }
 
+    /// Whether the holder's last count was large enough to be reused.
+    pub(crate) fn is_large(&self, holder: &Holder) -> bool {
+        self.counts().contains_key(holder)
+    }
+
     pub(crate) fn note_count(&self, holder: &Holder, sessions: usize, now: Instant) {
+        let mut counts = self.counts();
         if sessions < REUSED_FROM {
+            counts.remove(holder);
             return;
         }
 
-        let mut counts = self.counts();
         if counts.len() == counts.capacity() {
             counts.retain(|_, count| now < count.valid_until);
         }

@@ -10,7 +10,7 @@ use crate::caller::Source;
 use crate::events::remember_deleted_key;
 use crate::limits::{SESSIONS_PER_ACCOUNT, SESSIONS_PER_PRINCIPAL};
 use crate::records::{AccessKey, Account, Entity, SESSIONS};
-use crate::session_counts::Holder;
+use crate::session_counts::{Holder, REUSED_FROM};
 use crate::uses::LastUse;
 use crate::withheld::{is_withheld, refusal_id};
 use crate::writing::confirm_entities;
@@ -173,10 +173,20 @@ impl Iam {
         let account = (key.account.clone(), None);
         let principal = (key.account.clone(), Some(key.principal_id().into()));
 
-        let valid = self.count_sessions(transaction, &account, now).await?;
-        check_quota(valid, quota(Quota::Sessions, SESSIONS_PER_ACCOUNT), "An account")?;
-
+        let account_quota = quota(Quota::Sessions, SESSIONS_PER_ACCOUNT);
         let own_quota = quota(Quota::SessionsPerPrincipal, SESSIONS_PER_PRINCIPAL);
+
+        // While an account has few sessions, their exact number is not needed.
+        let few = account_quota.min(own_quota).min(REUSED_FROM);
+        if !self.session_counts.is_large(&account)
+            && transaction.has_fewer(valid_sessions(&account, now), few).await?
+        {
+            return Ok(());
+        }
+
+        let valid = self.count_sessions(transaction, &account, now).await?;
+        check_quota(valid, account_quota, "An account")?;
+
         // A principal cannot have more sessions than its account, so the second count is rarely
         // needed.
         if valid >= own_quota {
@@ -204,7 +214,9 @@ impl Iam {
         let mut reads = Reads::default().records::<Entity>(role.map(Entity::id));
         reads = reads.records::<Withheld>(role.map(refusal_id));
         let account = (key.account.clone(), None);
-        if self.session_counts.recent(&account, Instant::now()).is_none() {
+        if !self.session_counts.is_large(&account) {
+            reads = reads.quota(valid_sessions(&account, now));
+        } else if self.session_counts.recent(&account, Instant::now()).is_none() {
             reads = reads.count(valid_sessions(&account, now));
         }
 

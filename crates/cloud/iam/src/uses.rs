@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{MutexGuard, PoisonError};
 
 use casemate_aws_wire::{AccountId, Region, UnixMillis, validate};
-use casemate_database::{Migration, Record, Result, Schema};
+use casemate_database::{Migration, Reads, Record, Result, Schema};
 use serde::{Deserialize, Serialize};
 
 use crate::Iam;
@@ -71,7 +71,8 @@ impl Iam {
         // this order cannot miss one.
         let mut uses =
             Vec::from_iter(ids.iter().filter_map(|id| self.unsaved_uses().get(id).cloned()));
-        uses.extend(self.database.get_many::<LastUse>(ids).await?);
+        let reads = Reads::default().records::<LastUse>(ids.iter().cloned());
+        uses.extend(self.database.read_all(&reads).await?.get_many::<LastUse>(ids)?);
         uses.sort_by_key(|used| used.time);
         Ok(uses.into_iter().map(|used| (used.id.clone(), used)).collect())
     }

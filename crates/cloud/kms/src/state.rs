@@ -235,6 +235,18 @@ impl Kms {
 
     pub(crate) async fn key_in(&self, region: &Region, id: &str) -> Result<Option<Arc<LoadedKey>>> {
         let record_id = SmallString::<72>::from_iter([region, "/", id]);
+        if let Some(key) = self.keys.get(&record_id) {
+            return Ok(Some(key));
+        }
+
+        // A write evicts its key, so the next write would have to read the key again. A presumed
+        // key is for this call alone, and must not enter the cache.
+        if let Some(record) = self.database.presume::<Key>(&record_id)?
+            && let Some(key) =
+                self.assemble(StoredKey { record, has_grants: true, used_at: None }, None)
+        {
+            return Ok(Some(Arc::new(key)));
+        }
         self.key(&record_id).await
     }
 

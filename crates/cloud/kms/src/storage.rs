@@ -21,7 +21,10 @@ pub(crate) fn reads(key: &Key) -> Reads {
 /// Names the records that [`insert`] and [`adopt`] touch for a new key.
 pub(crate) fn reads_to_insert(key: &Key) -> Reads {
     let objects = key.materials.iter().filter_map(|it| Some(it.object.as_ref()?.id.clone()));
-    reads(key).records::<KeyCount>(KeyCount::owners(key)).records::<Disposal>(objects)
+    reads(key)
+        .likely_absent()
+        .records::<KeyCount>(KeyCount::owners(key))
+        .records::<Disposal>(objects)
 }
 
 /// Reads the current version of a key that came from the cache.
@@ -90,7 +93,8 @@ pub(crate) async fn admit(
         }
     }
 
-    let found = database.read_all(&call.storage_reads().record::<KeyCount>(key.scope())).await?;
+    let found =
+        database.read_or_presume(&call.storage_reads().record::<KeyCount>(key.scope())).await?;
     check_quota(
         found.get_many::<KeyCount>(&[key.scope()])?.pop().map_or(0, |it| it.keys) + 1,
         quota,

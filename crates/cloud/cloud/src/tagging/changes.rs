@@ -6,7 +6,7 @@ use casemate_aws_wire::{
     AccountId, Arn, Error, Input, Output, Params, Protocol, Region, Result, Tags, Text, add_tags,
     input, validate,
 };
-use casemate_database::Reads;
+use casemate_database::{Reads, all_together};
 use casemate_iam::policy::{Access, tag_context};
 use casemate_iam::{Call, Origin};
 use serde_json::{Map, Value, json};
@@ -165,9 +165,18 @@ impl Tagging {
         let intent = call.join(&self.database, &call.caller.account, Reads::default()).await?;
         call.commit(intent).await?;
 
+        // KMS's writes share one commit if they run at once. The other services' would only queue.
+        let (keys, others): (Vec<_>, Vec<_>) =
+            arns.iter().partition(|arn| Arn::parse(arn).is_some_and(|it| it.service == "kms"));
+        let changes = Vec::from_iter(keys.iter().map(|arn| self.change_one(call, arn, change)));
+        let mut results = all_together(changes).await;
+        for arn in &others {
+            results.push(Box::pin(self.change_one(call, arn, change)).await);
+        }
+
         let mut failed = Map::new();
-        for arn in arns {
-            if let Err(error) = Box::pin(self.change_one(call, arn, change)).await {
+        for (arn, result) in keys.into_iter().chain(others).zip(results) {
+            if let Err(error) = result {
                 let failure = json!({
                     "StatusCode": error.status,
                     "ErrorCode": error.code.as_str(),

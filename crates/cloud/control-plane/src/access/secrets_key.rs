@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use casemate_crypto::Secret;
-use casemate_database::{Merge, Migration, Record, Schema, SecretCipher};
+use casemate_database::{Merge, Migration, Reads, Record, Schema, SecretCipher};
 use casemate_sdk::{AttributeType, Attributes, KeySpec, Mechanism, ObjectClass, SecretKey};
 use serde::{Deserialize, Serialize};
 
@@ -87,8 +87,10 @@ impl SecretsKey {
     pub const CLUSTER: &'static str = "service-1";
 
     fn version(&self) -> Result<u32> {
-        let found = self.context.run(self.context.database.get(&KeyInUse::default().id()))?;
-        Ok(found.map_or(0, |key: KeyInUse| key.version))
+        let id = KeyInUse::default().id();
+        let reads = Reads::default().record::<KeyInUse>(&id);
+        let found = self.context.run(self.context.database.read_or_presume(&reads))?;
+        Ok(found.get_many::<KeyInUse>(&[id])?.pop().map_or(0, |key| key.version))
     }
 
     /// Whether the cluster lacks the key that the database uses, because the cluster was restored

@@ -85,7 +85,7 @@ pub(super) async fn create(
     }
 
     let group = SecurityGroup { tags, ..SecurityGroup::new(&vpc, name, description) };
-    store.put(&group).await?;
+    store.put_new(&group)?;
     Ok(json!({ "groupId": group.id, "tagSet": view::tags(&group.tags) }))
 }
 

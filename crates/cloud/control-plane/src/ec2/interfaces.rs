@@ -82,7 +82,7 @@ async fn groups(
     ids: &[String],
     vpc: &str,
 ) -> Result<Vec<String>> {
-    let mut ids = BTreeSet::from_iter(ids.iter().cloned());
+    let ids = BTreeSet::from_iter(ids.iter().cloned());
     if ids.len() > GROUPS_PER_INTERFACE {
         let message =
             format!("A network interface has at most {GROUPS_PER_INTERFACE} security groups.");
@@ -90,7 +90,9 @@ async fn groups(
     } else if ids.is_empty() {
         let is_default =
             |it: &&SecurityGroup| it.vpc_id == vpc && it.name == SecurityGroup::DEFAULT;
-        ids.extend(request.groups().await?.records().find(is_default).map(|it| it.id.clone()));
+        let groups = request.groups().await?;
+        let default = groups.records().filter(is_default).take(1);
+        return default.map(|it| Ok(request.owned(&it.id, Some(it.clone()))?.id)).collect();
     }
 
     for id in &ids {
@@ -166,11 +168,13 @@ pub(super) async fn create(
                 let created = network::allocate_interface(store, wanted)
                     .await?
                     .ok_or_else(|| no_address(subnet, address))?;
-                NetworkInterface { is_customers: true, client_token, tags, ..created }
+                let created =
+                    NetworkInterface { is_customers: true, client_token, tags, ..created };
+                store.put_new(&created)?;
+                created
             }
         };
 
-    store.put(&interface).await?;
     Ok(json!({ "networkInterface": view::interface(&interface, &*request.groups().await?) }))
 }
 

@@ -19,7 +19,7 @@ use casemate_database::{Database, Views};
 use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
 use serde_json::Value;
 
-use self::request::{Cached, Request};
+use self::request::{Cached, Currency, LockedViews, Request};
 use crate::settings::ApiSettings;
 
 const SCOPES_CACHED: usize = 10_000;
@@ -30,18 +30,27 @@ type Handler = for<'a> fn(&'a Ec2, &'a Call<'a>) -> Reply<'a>;
 ///
 /// A handler that writes also gets a transaction, and runs twice. The first run is a rehearsal
 /// without the account's lock: it refuses most bad requests, and finds out which records the second
-/// run will read.
+/// run will read. To save round trips, the rehearsal works with cached views and empty lists. It is
+/// repeated with current records before its refusal counts.
 macro_rules! operations {
     (@Read $request:ident $input:ident $handler:path) => {
         $request.reply($handler(&$request, &$input).await?)
     };
     (@Write $request:ident $input:ident $handler:path) => {{
-        let mut rehearsal = $request.database.rehearse().await?;
-        $handler(&$request, &mut rehearsal, &$input).await?;
+        let steps = $request.call.budget().remaining();
+        let (quick, mut rehearsal) = $request.rehearse_quickly().await?;
+        if $handler(&quick, &mut rehearsal, &$input).await.is_err() {
+            drop(rehearsal);
+            $request.call.forget_run(steps);
+            rehearsal = $request.database.rehearse().await?;
+            $handler(&$request, &mut rehearsal, &$input).await?;
+        }
 
         let (account, reads) = (&$request.call.caller.account, rehearsal.into_reads());
         let mut transaction = $request.call.begin($request.database, account, reads).await?;
-        let result = Value::from($handler(&$request, &mut transaction, &$input).await?);
+        let views = LockedViews::default();
+        let locked = $request.with_views(Currency::Locked(&views));
+        let result = Value::from($handler(&locked, &mut transaction, &$input).await?);
         $request.commit(transaction, result).await
     }};
     ($($name:ident $effect:ident $handler:path;)*) => {

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use casemate_aws_wire::{Code, Error, Member, Output, Result, Tags, add_tags};
-use casemate_database::{Database, Sorted, Transaction, Views};
+use casemate_database::{Database, Reads, Sorted, Transaction, View, Views, together};
 use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
 use serde::Serialize;
 use serde_json::{Value, json};
+use tokio::sync::OnceCell;
 
 use super::Ec2;
 use super::input::{Tag, required};
@@ -15,6 +16,9 @@ use super::resources::{Conditions, Resource};
 use crate::model::regional_scope;
 use crate::network::{Cidr, NetworkInterface, Rule, SecurityGroup, Subnet, Vpc};
 use crate::settings::ApiSettings;
+
+/// The most resources that a call can name, as `CreateTags` does.
+pub(super) const RESOURCES_MAX: usize = 100;
 
 pub(super) fn parse_cidr(text: &str) -> Result<Cidr> {
     let invalid = || Error::validation(format!("'{text}' is not a valid IPv4 CIDR block."));
@@ -56,8 +60,27 @@ pub(super) struct Cached {
     pub(super) subnets: Views<Sorted<Subnet>>,
 }
 
+/// The views that a handler has read under the account's lock, and that cannot change any more.
+#[derive(Default)]
+pub(super) struct LockedViews {
+    groups: OnceCell<Arc<Sorted<SecurityGroup>>>,
+    subnets: OnceCell<Arc<Sorted<Subnet>>>,
+}
+
+/// How current the views are that a handler gets.
+#[derive(Clone, Copy)]
+pub(super) enum Currency<'a> {
+    /// They may lack other front ends' writes of the last second.
+    Cached,
+    /// Each use asks the database for changes.
+    Latest,
+    /// Only the first use asks the database.
+    Locked(&'a LockedViews),
+}
+
 pub(super) struct Request<'a> {
     cached: &'a Cached,
+    currency: Currency<'a>,
     pub(super) database: &'a Database,
     pub(super) settings: &'a ApiSettings,
     pub(super) call: &'a Call<'a>,
@@ -80,7 +103,48 @@ impl<'a> Request<'a> {
         let tags = Some(Tags::new());
         let is_dry_run = params.parsed("DryRun")? == Some(true);
         let Ec2 { database, settings, cached } = ec2;
-        Ok((Self { cached, database, settings, call, scope, tags, is_dry_run }, input))
+        let currency = Currency::Latest;
+        Ok((Self { cached, currency, database, settings, call, scope, tags, is_dry_run }, input))
+    }
+
+    pub(super) fn with_views(&self, currency: Currency<'a>) -> Self {
+        Self { currency, tags: self.tags.clone(), scope: self.scope.clone(), ..*self }
+    }
+
+    /// Starts a rehearsal that takes one round trip, and returns it with the request for it. That
+    /// round trip reads each resource whose id is among the parameters, and updates the views.
+    pub(super) async fn rehearse_quickly(&self) -> Result<(Self, Transaction)> {
+        let params = self.call.input.params()?;
+        let ids = params.iter().filter(|(name, _)| name.contains("Id")).take(RESOURCES_MAX);
+        let named = ids.fold(Reads::default(), |reads, (_, id)| match id.split('-').next() {
+            Some("vpc") => reads.record::<Vpc>(id),
+            Some("subnet") => reads.record::<Subnet>(id),
+            Some("sg") => reads.record::<SecurityGroup>(id),
+            Some("eni") => reads.record::<NetworkInterface>(id),
+            _ => reads,
+        });
+
+        let mut rehearsal = self.database.rehearse().await?;
+        rehearsal.guess_lists();
+
+        // A view that cannot be read fails only the handlers that use it.
+        let Cached { groups, subnets } = self.cached;
+        let views = together(groups.get(&self.scope), subnets.get(&self.scope));
+        together(rehearsal.prefetch(&named), views).await.0?;
+        Ok((self.with_views(Currency::Cached), rehearsal))
+    }
+
+    async fn view<V: View>(
+        &self,
+        views: &Views<V>,
+        kept: fn(&LockedViews) -> &OnceCell<Arc<V>>,
+    ) -> Result<Arc<V>> {
+        let latest = || views.latest(&self.scope);
+        Ok(match self.currency {
+            Currency::Cached => views.get(&self.scope).await?,
+            Currency::Latest => latest().await?,
+            Currency::Locked(locked) => Arc::clone(kept(locked).get_or_try_init(latest).await?),
+        })
     }
 
     /// A copy of this request that policies see as setting or removing `tags`.
@@ -185,12 +249,12 @@ impl<'a> Request<'a> {
 
     /// The caller's security groups as last committed, which excludes this call's writes.
     pub(super) async fn groups(&self) -> Result<Arc<Sorted<SecurityGroup>>> {
-        Ok(self.cached.groups.latest(&self.scope).await?)
+        self.view(&self.cached.groups, |it| &it.groups).await
     }
 
     /// The caller's subnets as last committed, which excludes this call's writes.
     pub(super) async fn subnets(&self) -> Result<Arc<Sorted<Subnet>>> {
-        Ok(self.cached.subnets.latest(&self.scope).await?)
+        self.view(&self.cached.subnets, |it| &it.subnets).await
     }
 
     /// Adds the result of a change, and the resource that it created, to the event.

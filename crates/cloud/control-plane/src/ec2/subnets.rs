@@ -63,7 +63,7 @@ pub(super) async fn create(
     }
 
     let subnet = Subnet { tags, ..Subnet::new(&vpc, &requested_zone(request, input)?, cidr) };
-    store.put(&subnet).await?;
+    store.put_new(&subnet)?;
     Ok(json!({ "subnet": view::subnet(&subnet, &[]) }))
 }
 

@@ -4,7 +4,7 @@ use casemate_aws_wire::{Code, Error, Result, Tags, add_tags, input, validate};
 use casemate_database::Transaction;
 
 use super::input::{List, Tag};
-use super::request::Request;
+use super::request::{RESOURCES_MAX, Request};
 use super::resources::Resource;
 use super::rules;
 use crate::limits::TAGGED_BYTES;
@@ -37,7 +37,7 @@ pub(super) async fn change<const DELETE: bool>(
         }
     };
 
-    validate::length("resourceId", input.resource_id.len(), 1..=100)?;
+    validate::length("resourceId", input.resource_id.len(), 1..=RESOURCES_MAX)?;
     for id in input.resource_id.iter() {
         match id.split('-').next() {
             Some("vpc") => change_one::<Vpc>(&request, store, id, edit).await?,

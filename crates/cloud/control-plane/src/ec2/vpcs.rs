@@ -1,7 +1,7 @@
 //! The operations that create, modify and delete VPCs.
 
 use casemate_aws_wire::{Code, Error, Result, input};
-use casemate_database::Transaction;
+use casemate_database::{Transaction, together};
 use casemate_iam::Quota;
 use serde_json::{Value, json};
 
@@ -54,7 +54,7 @@ pub(super) async fn create(
         input.ipv6_cidr_block.is_some() || input.amazon_provided_ipv6_cidr_block == Some(true);
     let cidr = new_block(input.cidr_block.as_ref(), wants_ipv6, Code::InvalidVpcRange)?;
     let vpc = Vpc { tags, ..Vpc::new(&request.call.caller.account, request.call.region, cidr) };
-    network::create_vpc(store, &vpc).await?;
+    network::create_vpc(store, &vpc)?;
     check_created(request, store, &vpc).await
 }
 
@@ -88,9 +88,9 @@ pub(super) async fn delete(
     input: &Named,
 ) -> Result<()> {
     let Vpc { id, .. } = request.target(store, input.vpc_id.as_ref()).await?;
-    let subnets = request.subnets().await?;
-    require_unused(&id, subnets.records().find(|it| it.vpc_id == id).map(|it| &it.id))?;
-    for group in request.groups().await?.records() {
+    let (subnets, groups) = together(request.subnets(), request.groups()).await;
+    require_unused(&id, subnets?.records().find(|it| it.vpc_id == id).map(|it| &it.id))?;
+    for group in groups?.records() {
         if group.vpc_id == id {
             require_unused(&id, (group.name != SecurityGroup::DEFAULT).then_some(&group.id))?;
             store.delete::<SecurityGroup>(&group.id).await?;

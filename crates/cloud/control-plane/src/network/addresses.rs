@@ -68,7 +68,7 @@ pub(super) async fn claim_address(
     let taken: HashSet<_> = allocations.iter().map(|allocation| allocation.address).collect();
     let free = choose(&mut usable_addresses(pool, range).filter(|it| !taken.contains(it)));
     if let Some(address) = free {
-        transaction.put(&Allocation { pool: pool.into(), owner: owner.into(), address }).await?;
+        transaction.put_new(&Allocation { pool: pool.into(), owner: owner.into(), address })?;
     }
     Ok(free)
 }

@@ -38,11 +38,11 @@ pub fn zones(region: &Region) -> Vec<String> {
 }
 
 /// Stores a new VPC with its default security group.
-pub async fn create_vpc(transaction: &mut Transaction, vpc: &Vpc) -> Result<()> {
+pub fn create_vpc(transaction: &mut Transaction, vpc: &Vpc) -> Result<()> {
     let mut group = SecurityGroup::new(vpc, SecurityGroup::DEFAULT, "default VPC security group");
     group.rules.push(Rule::new(false, Traffic::ALL, Peer::Group(group.id.clone())));
-    transaction.put(vpc).await?;
-    transaction.put(&group).await
+    transaction.put_new(vpc)?;
+    transaction.put_new(&group)
 }
 
 /// Creates the default VPC with a subnet in each of three zones. Returns `None` if the region
@@ -59,11 +59,11 @@ pub async fn create_default_vpc(
 
     let block = |third, prefix| Cidr(Ipv4Net::new_assert(Ipv4Addr::new(172, 31, third, 0), prefix));
     let vpc = Vpc { is_default: true, ..Vpc::new(account, region, block(0, 16)) };
-    create_vpc(transaction, &vpc).await?;
+    create_vpc(transaction, &vpc)?;
 
     for (zone, third) in zones(region).into_iter().zip([0, 16, 32]) {
         let subnet = Subnet { is_default: true, ..Subnet::new(&vpc, &zone, block(third, 20)) };
-        transaction.put(&subnet).await?;
+        transaction.put_new(&subnet)?;
     }
     Ok(Some(vpc))
 }

@@ -6,9 +6,10 @@ use serde_json::{Value, json};
 
 use super::input::{NoMembers, check_quota};
 use super::request::{Conditions, Outcome, Request, not_found};
+use crate::events::KeyOwner;
 use crate::limits::KEYS_PER_USER;
 use crate::records::{AccessKey, Entity};
-use crate::uses::UNKNOWN;
+use crate::uses::{LastUse, UNKNOWN};
 use crate::{Credentials, sessions};
 
 input! {
@@ -77,9 +78,14 @@ pub(super) async fn list(request: &Request<'_>, _: NoMembers) -> Result<Outcome>
 }
 
 /// Authorizes a change to the access key `id`, begins the transaction, and reads the key.
-async fn begin(request: &Request<'_>, id: &str) -> Result<(Transaction, AccessKey)> {
+async fn begin(request: &Request<'_>, id: &str, reads: Reads) -> Result<(Transaction, AccessKey)> {
     let owner = authorized_owner(request)?;
-    let mut transaction = request.begin(Reads::default().record::<AccessKey>(id)).await?;
+    let mut reads = reads.record::<AccessKey>(id);
+    if owner.id == request.account().as_str() {
+        reads = reads.list::<AccessKey>(&owner.id);
+    }
+
+    let mut transaction = request.begin(reads).await?;
     let key = transaction.get::<AccessKey>(id).await?;
     let key = key.filter(|key| key.owner == owner.id && key.session.is_none());
     Ok((transaction, key.ok_or_else(|| missing(id))?))
@@ -101,7 +107,7 @@ async fn commit(
 }
 
 pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outcome> {
-    let (mut transaction, mut key) = begin(request, &input.access_key_id).await?;
+    let (mut transaction, mut key) = begin(request, &input.access_key_id, Reads::default()).await?;
     match input.status {
         Status::Active => key.active = true,
         Status::Inactive => key.deactivate(),
@@ -111,7 +117,11 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outco
 }
 
 pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Outcome> {
-    let (mut transaction, key) = begin(request, &input.access_key_id).await?;
+    let id = &input.access_key_id;
+    let reads = Reads::default().count(Range::scope::<KeyOwner>(request.account()));
+    let reads = reads.record::<KeyOwner>(id).record::<LastUse>(id);
+
+    let (mut transaction, key) = begin(request, id, reads).await?;
     key.delete(&mut transaction).await?;
     commit(request, transaction, &key.owner).await
 }

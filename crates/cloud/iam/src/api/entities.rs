@@ -13,11 +13,11 @@ use super::input::{
 use super::names::check_policy_path;
 use super::request::{Conditions, Outcome, Request, conflict, page_of};
 use super::{versions, view};
+use crate::builtin;
 use crate::federation::OpenTrust;
 use crate::limits::TRUST_POLICY_SIZE;
 use crate::policy::{Policy, PolicyKind};
-use crate::records::{AccessKey, Entity, Kind};
-use crate::{builtin, principals};
+use crate::records::{Entity, Kind};
 
 type EntityPath = Option<Text<1, 512>>;
 type SessionDuration = Option<Number<3600, 43200>>;
@@ -168,7 +168,8 @@ async fn set_trust_policy(request: &Request<'_>, role: &mut Entity, document: &s
     }
 
     let named = Vec::from_iter(policy.principals());
-    role.trusted_ids = principals::bind(&request.iam.database, &named).await?.ids;
+    let Some(ids) = request.principals.bind(&named).await? else { return Ok(()) };
+    role.trusted_ids = ids;
     if let Some(arn) = role.trusted_ids.unbound_in(&policy).first() {
         // Terraform recognizes AWS's words, and retries while it creates that principal.
         let message = format!(
@@ -213,11 +214,8 @@ pub(super) async fn delete(request: &Request<'_>, kind: Kind, _: NoMembers) -> R
     }
 
     require_unused(request, &entity)?;
-    if request.iam.database.count::<AccessKey>(&entity.unique_id).await? > 0 {
-        return Err(conflict("Cannot delete entity, must delete access keys first."));
-    }
     if kind == Kind::Role {
-        let profiles = request.iam.instance_profiles.latest(request.account()).await?;
+        let profiles = request.profiles().await?;
         if profiles.records().any(|profile| profile.has(&entity)) {
             return Err(conflict(
                 "Cannot delete entity, must remove roles from instance profile first.",

@@ -27,7 +27,7 @@ async fn target(
     name: &str,
     conditions: Conditions<'_>,
 ) -> Result<InstanceProfile> {
-    let profiles = request.iam.instance_profiles.latest(request.account()).await?;
+    let profiles = request.profiles().await?;
     let found = profiles.records().find(|profile| profile.name.eq_ignore_ascii_case(name));
     let absent = || format!("arn:aws:iam::{}:instance-profile/{name}", request.account());
     let conditions = Conditions { resource_tags: found.map(|it| &it.tags), ..conditions };
@@ -55,7 +55,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outco
     profile.tags = requested_tags(input.tags)?;
     request.authorize_creation("TagInstanceProfile", &profile.arn(), &profile.tags, None)?;
 
-    let profiles = request.iam.instance_profiles.latest(request.account()).await?;
+    let profiles = request.profiles().await?;
     if profiles.records().any(|other| other.name.eq_ignore_ascii_case(name)) {
         let message = format!("Instance Profile {name} already exists.");
         return Err(Error::new(Code::EntityAlreadyExists, message).with_status(409));
@@ -118,7 +118,7 @@ async fn page(
     request: &Request<'_>,
     is_wanted: impl Fn(&InstanceProfile) -> bool + Send,
 ) -> Result<Outcome> {
-    let profiles = request.iam.instance_profiles.latest(request.account()).await?;
+    let profiles = request.profiles().await?;
     let wanted = profiles.records().filter(|profile| is_wanted(profile));
     let (selected, marker) = request.select(wanted, |it| view::profile_size(request, it))?;
     let roles = view::Roles::in_profiles(request, &selected).await?;

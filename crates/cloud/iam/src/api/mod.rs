@@ -11,6 +11,7 @@ mod groups;
 pub(crate) mod input;
 mod instance_profiles;
 mod linked_roles;
+mod lookups;
 mod names;
 mod permissions;
 mod providers;
@@ -24,15 +25,17 @@ mod versions;
 mod view;
 
 use std::pin::Pin;
+use std::sync::Mutex;
 
 use casemate_aws_wire::{Error, Protocol, Result};
 use casemate_database::Record as _;
 use serde_json::{Value, json};
 
-use self::request::{Outcome, Request};
+use self::lookups::Lookups;
+use self::request::{Outcome, Request, conflict};
 pub use self::scopes::action_scopes;
 use crate::instance_profiles::InstanceProfile;
-use crate::records::{Entity, Kind};
+use crate::records::{AccessKey, Entity, Kind};
 use crate::uses::LastUse;
 use crate::{Call, CallerKind, Effect, Iam, Operation, Reply, Service, ServiceInfo};
 
@@ -193,15 +196,23 @@ impl Iam {
     /// then again under the account's lock against the latest directory. Only the second outcome is
     /// stored.
     async fn perform(&self, call: &Call<'_>, operation: &Operation<Handler>) -> Result<Value> {
-        // Reads and refused calls end after this first run, so they never take the write lock.
-        let request = Request::new(self, call, operation.effect).await?;
+        let (database, effect) = (&self.database, operation.effect);
+        let lookups = match effect {
+            Effect::Write => Lookups::Noted(Mutex::default()),
+            Effect::Read | Effect::Prepare => Lookups::Direct(database),
+        };
+
+        // Reads and unauthorized calls end after this first run, so they never take the write lock.
+        let request = Request::new(self, call, effect, lookups).await?;
         let reads = match (operation.handler)(&request).await? {
             Outcome::Done(result) => return Ok(result),
             change => change.records(),
         };
 
-        let mut transaction = request.begin(reads).await?;
-        let request = Request::new(self, call, operation.effect).await?;
+        let principals = request.principals.take_noted();
+        let mut transaction = request.begin(reads.and(principals.clone())).await?;
+        let lookups = Lookups::Fetched(database, transaction.copy(database, &principals).await?);
+        let request = Request::new(self, call, effect, lookups).await?;
         let result = match (operation.handler)(&request).await? {
             Outcome::Done(result) => result,
             Outcome::Store(entity, result) => {
@@ -214,6 +225,10 @@ impl Iam {
                 json!({})
             }
             Outcome::Delete(entity, result) => {
+                if transaction.count::<AccessKey>(&entity.unique_id).await? > 0 {
+                    return Err(conflict("Cannot delete entity, must delete access keys first."));
+                }
+
                 // As at AWS, the API leaves a deleted user's role sessions valid. The console ends
                 // them, because afterwards the tenant could no longer tell them from others.
                 if call.origin.console && entity.kind == Kind::User {

@@ -7,16 +7,19 @@ use std::sync::Arc;
 use casemate_aws_wire::{
     AccountId, Code, Error, Member, PageRequest, Params, Result, Tags, validate,
 };
-use casemate_database::{Reads, Record, Transaction, View as _, heap_bytes};
+use casemate_database::{
+    Range, Reads, Record, Sorted, Transaction, View as _, heap_bytes, together,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::lookups::Lookups;
 use super::{linked_roles, names, view};
 use crate::directory::Directory;
 use crate::instance_profiles::InstanceProfile;
 use crate::limits::{ENTITIES_PER_KIND, PAGE_BYTES};
 use crate::policy::{Access, tag_context};
-use crate::records::{Entity, Kind};
+use crate::records::{AccessKey, Entity, Kind};
 use crate::revoking_calls::Edit;
 use crate::uses::LastUse;
 use crate::{Call, CallerKind, Effect, Iam, Quota, builtin};
@@ -53,6 +56,7 @@ impl Outcome {
             Self::Store(entity, _) => reads.record::<Entity>(entity.id()),
             Self::Move(old_id, entity) => reads.records::<Entity>([old_id.clone(), entity.id()]),
             Self::Delete(entity, _) => {
+                let reads = reads.count(Range::scope::<AccessKey>(&entity.unique_id));
                 reads.record::<Entity>(entity.id()).record::<LastUse>(&entity.unique_id)
             }
             Self::StoreProfile(profile, _) => reads.record::<InstanceProfile>(profile.id()),
@@ -116,14 +120,37 @@ pub(super) struct Request<'a> {
     pub(super) call: &'a Call<'a>,
     pub(super) params: Params,
     pub(super) directory: Arc<Directory>,
+    profiles: Option<Arc<Sorted<InstanceProfile>>>,
+    pub(super) principals: Lookups<'a>,
     effect: Effect,
 }
 
 impl<'a> Request<'a> {
-    pub(super) async fn new(iam: &'a Iam, call: &'a Call<'a>, effect: Effect) -> Result<Self> {
+    pub(super) async fn new(
+        iam: &'a Iam,
+        call: &'a Call<'a>,
+        effect: Effect,
+        principals: Lookups<'a>,
+    ) -> Result<Self> {
         let params = call.input.params()?;
-        let directory = iam.directories.latest(&call.caller.account).await?;
-        Ok(Self { iam, call, params, directory, effect })
+        let account = &call.caller.account;
+
+        // An operation that will need the profiles gets them while it waits for the directory.
+        let operation = call.operation;
+        let needs_profiles = operation.contains("InstanceProfile") || operation == "DeleteRole";
+        let profiles = async {
+            if needs_profiles { iam.instance_profiles.latest(account).await.ok() } else { None }
+        };
+        let (directory, profiles) = together(iam.directories.latest(account), profiles).await;
+        Ok(Self { iam, call, params, directory: directory?, profiles, principals, effect })
+    }
+
+    /// The instance profiles of the caller's account, with every write before this request.
+    pub(super) async fn profiles(&self) -> Result<Arc<Sorted<InstanceProfile>>> {
+        match &self.profiles {
+            Some(profiles) => Ok(Arc::clone(profiles)),
+            None => Ok(self.iam.instance_profiles.latest(self.account()).await?),
+        }
     }
 
     pub(super) fn account(&self) -> &'a AccountId {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use casemate_aws_wire::{Result, Timestamp, UnixMillis, input};
+use casemate_database::together;
 use serde_json::{Value, json};
 
 use super::input::{EntityType, NoMembers};
@@ -70,11 +71,16 @@ pub(super) async fn report(request: &Request<'_>, _: NoMembers) -> Result<Outcom
 
     let database = &request.iam.database;
     let account = request.account();
+    let users = request.all(Kind::User).map(|user| user.unique_id.clone());
+    let owners = Vec::from_iter(users.chain([account.into()]));
+    let (stored, all_keys) =
+        together(database.get::<Account>(account), database.list_many::<AccessKey>(&owners)).await;
+
     let mut holders = vec![Holder {
         id: account.into(),
         name: "<root_account>".into(),
         arn: format!("arn:aws:iam::{account}:root"),
-        created: database.get::<Account>(account).await?.map_or(UnixMillis::EPOCH, |it| it.created),
+        created: stored?.map_or(UnixMillis::EPOCH, |it| it.created),
     }];
     holders.extend(request.all(Kind::User).map(|user| Holder {
         id: user.unique_id.clone(),
@@ -83,12 +89,11 @@ pub(super) async fn report(request: &Request<'_>, _: NoMembers) -> Result<Outcom
         created: user.created,
     }));
 
-    let owners = Vec::from_iter(holders.iter().map(|holder| holder.id.clone()));
-    let mut keys = BTreeMap::new();
-    for owner in database.occupied_scopes::<AccessKey>(&owners).await? {
-        let mut own = database.list::<AccessKey>(&owner).await?;
-        own.sort_by_key(|key| key.created);
-        keys.insert(owner, own);
+    let mut all_keys = all_keys?;
+    all_keys.sort_by(|a, b| (a.created, &a.id).cmp(&(b.created, &b.id)));
+    let mut keys = BTreeMap::<_, Vec<_>>::new();
+    for key in all_keys {
+        keys.entry(key.owner.clone()).or_default().push(key);
     }
     let ids = Vec::from_iter(keys.values().flatten().map(|key| key.id.clone()));
     let uses = request.iam.last_uses(&ids).await?;
@@ -179,7 +184,7 @@ pub(super) async fn details(request: &Request<'_>, input: Details) -> Result<Out
     let directory = &request.directory;
     let filter = input.filter.unwrap_or_default();
 
-    let profiles = request.iam.instance_profiles.latest(request.account()).await?;
+    let profiles = request.profiles().await?;
     let mut by_role = HashMap::<&str, Vec<&InstanceProfile>>::new();
     for profile in profiles.records() {
         by_role.entry(profile.role.as_deref().unwrap_or_default()).or_default().push(profile);

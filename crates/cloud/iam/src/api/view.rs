@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 use super::request::Request;
 use crate::instance_profiles::InstanceProfile;
 use crate::policy::PrincipalIds;
-use crate::principals;
 use crate::records::{Entity, Kind};
 use crate::uses::LastUse;
 
@@ -44,7 +43,7 @@ impl Roles {
     /// described with a trust policy.
     pub(super) async fn of(request: &Request<'_>, entities: &[&Entity]) -> Result<Self> {
         let bindings = Vec::from_iter(entities.iter().map(|it| &it.trusted_ids));
-        let deleted = principals::deleted_of_each(&request.iam.database, &bindings).await?;
+        let deleted = request.principals.deleted(&bindings).await?;
         Ok(Self { deleted: entities.iter().map(|it| it.unique_id.clone()).zip(deleted).collect() })
     }
 

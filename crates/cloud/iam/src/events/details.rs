@@ -88,6 +88,13 @@ impl Details {
         self.parameters = None;
     }
 
+    /// Forgets what a run of the handler has decided. The charges stay, so they are paid only once.
+    pub(crate) fn forget_run(&mut self) {
+        self.denial = None;
+        self.locked = None;
+        self.commit = Commit::None;
+    }
+
     /// Whether the operation is one that writes, but has not yet committed its event.
     pub(crate) fn is_commit_missing(&self) -> bool {
         let effect = self.operation.and_then(|(_, effect)| effect);

@@ -185,7 +185,8 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
 async fn store(request: &Request<'_>, key: &Key, grant: &Grant) -> Result<Transaction> {
     let writes = writes::save_grant(grant)?;
     let of_key = Range::scope::<Grant>(&grant.scope());
-    let reads = Reads::default().record::<Key>(key.id()).written_by(&writes).count(of_key.clone());
+    let reads = Reads::default().written_by(&writes).likely_absent();
+    let reads = reads.record::<Key>(key.id()).quota(of_key.clone());
     let mut tx = request.join(&key.account, reads).await?;
     storage::reload(&mut tx, key).await?;
 
@@ -193,8 +194,8 @@ async fn store(request: &Request<'_>, key: &Key, grant: &Grant) -> Result<Transa
     if existing.is_none() {
         let default = request.kms.quotas.grants_per_key;
         let quota = request.call.caller.quota_of(&key.account, Quota::GrantsPerKey, default);
-        let count = tx.count_in(of_key).await?;
-        ensure(count < quota, || limit_exceeded(format!("A KMS key has at most {quota} grants.")))?;
+        let has_room = tx.has_fewer(of_key, quota).await?;
+        ensure(has_room, || limit_exceeded(format!("A KMS key has at most {quota} grants.")))?;
     }
 
     // An existing grant with the same terms is replaced only if a principal has been recreated

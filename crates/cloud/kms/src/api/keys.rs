@@ -97,8 +97,9 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
     request.call.record_result(&result);
 
     let object = key.materials.first().and_then(|it| it.object.clone());
-    let store = Box::pin(store(request, key, outer, quota, localstack_tags.has_id()));
-    kms.storing(request.account(), object, store).await?;
+    let is_id_given = localstack_tags.has_id();
+    let store = || Box::pin(store(request, key.clone(), outer.as_ref(), quota, is_id_given));
+    kms.storing(request.account(), object, request.call.attempt(&kms.database, store)).await?;
     request.reply(result)
 }
 
@@ -107,12 +108,12 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
 async fn store(
     request: &Request<'_>,
     mut key: Key,
-    outer: Option<OuterKey>,
+    outer: Option<&OuterKey>,
     quota: usize,
     is_id_given: bool,
 ) -> Result<()> {
     let reads = storage::reads_to_insert(&key);
-    let reads = match &outer {
+    let reads = match outer {
         Some(outer) => {
             let reads = reads.list::<OuterKey>(&outer.scope()).record::<OuterKey>(outer.id());
             reads.record::<ExternalStore>(&outer.store)
@@ -126,7 +127,7 @@ async fn store(
     };
 
     let deleted = || invalid_store_state("The custom key store was deleted.");
-    if let Some(outer) = &outer {
+    if let Some(outer) = outer {
         tx.get::<ExternalStore>(&outer.store).await?.ok_or_else(deleted)?;
         storage::claim(&mut tx, outer).await?;
     } else if let Some(store) = &key.store {
