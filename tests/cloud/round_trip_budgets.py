@@ -1,4 +1,4 @@
-"""The round trips to the database that a call may wait for."""
+"""The round trips to the database, and the requests to an HSM, that a call may wait for."""
 
 # These services' budgets apply when the caches have the caller and the key. The other services bring their caches up to date
 # in every call, which takes longest directly after a write. Their budgets allow for that.
@@ -24,26 +24,21 @@ TABLE = {
         3: "AssumeRole AssumeRoleWithWebIdentity GetFederationToken GetSessionToken",
     },
     "iam": {
-        5: "CreateOpenIDConnectProvider UpdateAccessKey",
-        6: """
-            AddClientIDToOpenIDConnectProvider DeleteOpenIDConnectProvider RemoveClientIDFromOpenIDConnectProvider TagOpenIDConnectProvider
-            CreateAccessKey UntagOpenIDConnectProvider UpdateOpenIDConnectProviderThumbprint
+        4: """
+            AddClientIDToOpenIDConnectProvider AddRoleToInstanceProfile AddUserToGroup AttachGroupPolicy AttachRolePolicy AttachUserPolicy
+            CreateAccessKey CreateGroup CreateInstanceProfile CreateOpenIDConnectProvider CreatePolicy CreatePolicyVersion CreateRole
+            CreateServiceLinkedRole CreateUser DeleteAccessKey DeleteGroup DeleteGroupPolicy DeleteInstanceProfile
+            DeleteOpenIDConnectProvider DeletePolicy DeletePolicyVersion DeleteRole DeleteRolePermissionsBoundary DeleteRolePolicy
+            DeleteServiceLinkedRole DeleteUser DeleteUserPermissionsBoundary DeleteUserPolicy DetachGroupPolicy DetachRolePolicy
+            DetachUserPolicy PutGroupPolicy PutRolePermissionsBoundary PutRolePolicy PutUserPermissionsBoundary PutUserPolicy
+            RemoveClientIDFromOpenIDConnectProvider RemoveRoleFromInstanceProfile RemoveUserFromGroup SetDefaultPolicyVersion
+            TagInstanceProfile TagOpenIDConnectProvider TagPolicy TagRole TagUser UntagInstanceProfile UntagOpenIDConnectProvider
+            UntagPolicy UntagRole UntagUser UpdateAccessKey UpdateAssumeRolePolicy UpdateGroup UpdateOpenIDConnectProviderThumbprint
+            UpdateRole UpdateRoleDescription UpdateUser
         """,
-        8: """
-            AddUserToGroup AttachGroupPolicy AttachRolePolicy AttachUserPolicy CreateGroup CreatePolicy CreatePolicyVersion DeleteAccessKey
-            CreateServiceLinkedRole CreateUser DeleteGroupPolicy DeletePolicyVersion DeleteRolePermissionsBoundary DeleteRolePolicy
-            DeleteServiceLinkedRole DeleteUserPermissionsBoundary DeleteUserPolicy DetachGroupPolicy DetachRolePolicy DetachUserPolicy
-            PutGroupPolicy PutRolePermissionsBoundary PutRolePolicy PutUserPermissionsBoundary PutUserPolicy RemoveUserFromGroup
-            SetDefaultPolicyVersion TagPolicy TagRole TagUser UntagPolicy UntagRole UntagUser UpdateGroup UpdateRole UpdateRoleDescription
-            UpdateUser
-        """,
-        10: "CreateRole DeleteGroup DeletePolicy DeleteUser UpdateAssumeRolePolicy",
-        12: "CreateInstanceProfile",
-        15: "AddRoleToInstanceProfile DeleteInstanceProfile RemoveRoleFromInstanceProfile TagInstanceProfile UntagInstanceProfile",
-        17: "DeleteRole",
     },
     "tagging": {
-        4: "TagResources UntagResources",
+        3: "TagResources UntagResources",
     },
     "cloudhsm": {
         3: """
@@ -57,16 +52,33 @@ TABLE = {
     },
     "ec2": {
         3: "CreateTags DeleteNetworkInterface DeleteTags ModifyNetworkInterfaceAttribute ModifySubnetAttribute ModifyVpcAttribute",
-        5: "CreateVpc DeleteSubnet",
-        9: "CreateDefaultVpc",
-        10: """
-            AuthorizeSecurityGroupEgress AuthorizeSecurityGroupIngress ModifySecurityGroupRules RevokeSecurityGroupEgress
+        4: """
+            AuthorizeSecurityGroupEgress AuthorizeSecurityGroupIngress CreateDefaultVpc CreateNetworkInterface CreateSecurityGroup
+            CreateSubnet CreateVpc DeleteSecurityGroup DeleteSubnet DeleteVpc ModifySecurityGroupRules RevokeSecurityGroupEgress
             RevokeSecurityGroupIngress UpdateSecurityGroupRuleDescriptionsEgress UpdateSecurityGroupRuleDescriptionsIngress
         """,
-        11: "CreateSubnet",
-        12: "CreateSecurityGroup DeleteSecurityGroup",
-        17: "DeleteVpc",
-        25: "CreateNetworkInterface",
     },
 }
 BUDGETS = {f"{service}:{name}": budget for service, rows in TABLE.items() for budget, names in rows.items() for name in names.split()}
+
+# The same caller has just made the same call, on the same front end. These hold at each of `SIZES`, which is the number of tags,
+# of named principals or of resources.
+REPEATED = {
+    "kms:CreateAlias": 1,
+    "kms:CreateGrant": 1,
+    "kms:CreateKey": 2,
+    "kms:PutKeyPolicy": 1,
+    "kms:TagResource": 1,
+    "sts:AssumeRole": 1,
+    "sts:GetSessionToken": 1,
+    "tagging:TagResources": 3,
+    "ec2:CreateTags": 3,
+    "iam:GetCredentialReport": 3,
+    "iam:UpdateAssumeRolePolicy": 4,
+}
+SIZES = [1, 10, 20]
+# A longer policy takes another round trip for each further batch of this many users and roles.
+PRINCIPALS_PER_TRIP = 16
+
+# The requests to the HSM, for each size of key.
+HSM_REQUESTS = {"Encrypt": 1, "GenerateDataKeyPair": 3, "DeriveSharedSecret": 2}
