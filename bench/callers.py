@@ -96,6 +96,20 @@ class Server:
         started.result()
 
 
+def role_calls(server: Server, create: Request, delete: Request) -> dict[str, NextRequest]:
+    """`CreateRole` and `DeleteRole` of one role. Each first sends the other if that is needed, which is not timed."""
+    exists = False
+
+    def next_request(creates: bool) -> Request:
+        nonlocal exists
+        if exists == creates:
+            server.call(delete if creates else create)
+        exists = creates
+        return create if creates else delete
+
+    return {"CreateRole": lambda: next_request(creates=True), "DeleteRole": lambda: next_request(creates=False)}
+
+
 def send(connection: http.client.HTTPSConnection, request: Request) -> str:
     connection.request(request.method, request.path, request.body.encode(), request.headers)
     response = connection.getresponse()

@@ -15,7 +15,7 @@ from typing import Any
 
 from full_account import Case, FullAccount
 from installation import Cloud
-from kms import PLAINTEXT, post, signed
+from kms import PLAINTEXT, QUOTAS, post, signed
 from postgres import Postgres
 from processes import wait_for
 from remedies import status
@@ -130,15 +130,15 @@ def measure_isolation(database: str | None, scale: float, rounds: int, seconds: 
 
 
 def measure_writes(seconds: int) -> list[float]:
-    """Writes per second over 16 connections, by one account and by 16."""
-    with Postgres(fsync="on", commit_delay=5000, commit_siblings=0) as server, Cloud(database=server.url) as cloud:
+    """Writes per second over one connection, and over 16 by one account and by 16."""
+    with Postgres(fsync="on", commit_delay=5000, commit_siblings=0) as server, Cloud(database=server.url, kms=QUOTAS) as cloud:
         requests = []
         for account in [cloud.create_account() for _ in range(ACCOUNTS)]:
             key = account.kms.create_key()["KeyMetadata"]["Arn"]
             inputs = [{"KeyId": key, "Description": str(number)} for number in range(500)]
             requests.append(list(signed(cloud.front_end.address, account.credentials, "UpdateKeyDescription", inputs)))
         rates = []
-        for loads, connections in (requests[:1], ACCOUNTS), (requests, 1):
+        for loads, connections in (requests[:1], 1), (requests[:1], ACCOUNTS), (requests, 1):
             clients = [Wrk(cloud, f"writes-{number}", load, connections, seconds) for number, load in enumerate(loads)]
             rates.append(sum(it["requests"] * 1e6 / it["micros"] for it in map(Wrk.totals, clients)))
         return rates
@@ -169,9 +169,11 @@ def main() -> int:
         targets += report_isolation(*measured)
     if options.only != "isolation":
         with contextlib.redirect_stdout(sys.stderr):
-            one, many = measure_writes(seconds=5)
-        target = f"with a 5 ms commit, {ACCOUNTS} accounts write at least {CONCURRENCY_TARGET} times as fast as one"
-        targets.append((target, f"{many:,.0f}/s against {one:,.0f}/s", many >= CONCURRENCY_TARGET * one))
+            alone, *crowds = measure_writes(seconds=5)
+        # The first crowd must share its commits, and the second must not wait for each other's.
+        for accounts, rate in zip(["one account", f"{ACCOUNTS} accounts"], crowds, strict=True):
+            target = f"with a 5 ms commit, {ACCOUNTS} callers in {accounts} write at least {CONCURRENCY_TARGET} times as fast as one caller"
+            targets.append((target, f"{rate:,.0f}/s against {alone:,.0f}/s", rate >= CONCURRENCY_TARGET * alone))
     print("\n| target | measured | met |\n| --- | ---: | --- |")
     for target, figure, met in targets:
         print(f"| {target} | {figure} | {'yes' if met else 'no'} |")

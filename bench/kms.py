@@ -32,6 +32,8 @@ KEYS_PER_SIGNATURE = 10_000
 FIXED, WITH_TRAIL = "a fixed reply", "Encrypt with the trail"
 # The highest CPU time of an Encrypt with the trail, relative to one without.
 TRAIL_TARGET = 1 / 0.95
+# The highest CPU time of these calls on P-256, relative to an Encrypt.
+CURVE_TARGETS = {"GenerateDataKeyPair": 3.5, "DeriveSharedSecret": 2.35}
 
 
 def post(path: str, headers: dict[str, str], body: str) -> str:
@@ -183,6 +185,21 @@ def signing(cloud: Cloud) -> Load:
     return Load(address, file, server_pids(cloud))
 
 
+def curve_loads(cloud: Cloud) -> dict[str, Load]:
+    """Generates a P-256 key pair, and agrees on a secret with a P-256 key, as an IAM user."""
+    user = cloud.create_account().create_user("bench", {"Action": "kms:*", "Resource": "*"})
+    key = user.kms.create_key()["KeyMetadata"]["KeyId"]
+    own = user.kms.create_key(KeySpec="ECC_NIST_P256", KeyUsage="KEY_AGREEMENT")["KeyMetadata"]["KeyId"]
+    pair = {"KeyId": key, "KeyPairSpec": "ECC_NIST_P256"} | CONTEXT
+    peer = base64.b64encode(user.kms.generate_data_key_pair(**pair)["PublicKey"]).decode()
+    inputs: dict[str, dict] = {"GenerateDataKeyPair": pair, "DeriveSharedSecret": {"KeyId": own, "KeyAgreementAlgorithm": "ECDH", "PublicKey": peer}}
+
+    address = cloud.front_end.address
+    for operation, members in inputs.items():
+        (cloud.directory / operation).write_text(next(signed(address, user.credentials, operation, [members])))
+    return {operation: Load(address, cloud.directory / operation, server_pids(cloud)) for operation in inputs}
+
+
 def fixed_reply(cloud: Cloud) -> Load:
     """The cost of the listener alone: TLS and HTTP."""
     file, address = cloud.directory / "livez", cloud.front_end.address
@@ -214,10 +231,10 @@ def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> Comparis
 
 
 def compare_with_encrypt(further: dict[str, Load], rounds: int) -> dict[str, Comparison]:
-    """Decrypt and GenerateDataKey run on a twin of the baseline's installation, so that only the operation differs."""
+    """The other operations run on a twin of the baseline's installation, so that only the operation differs."""
     with Cloud(hsms={"service_hsms": 3}, kms=QUOTAS) as plain, Cloud(hsms={"service_hsms": 3}, kms=QUOTAS) as twin:
         baseline, on_twin = encrypting(plain), kms_loads(twin, CONNECTIONS)
-        loads = {name: on_twin[name] for name in ("Decrypt", "GenerateDataKey")} | further
+        loads = {name: on_twin[name] for name in ("Decrypt", "GenerateDataKey")} | curve_loads(twin) | further
         return {name: Comparison.measure(it, baseline, rounds, seconds=4) for name, it in loads.items()}
 
 
@@ -237,6 +254,10 @@ def report(loads: dict[str, Load], comparisons: dict[str, Comparison], mebibytes
         (f"CPU time with the trail at most {TRAIL_TARGET:.2f} of that without", f"{trail:.2f}", trail <= TRAIL_TARGET),
         ("front end's peak memory under 500 MiB", f"{mebibytes:.0f} MiB", mebibytes < 500),
     ]
+    for name, limit in CURVE_TARGETS.items():
+        cost = comparisons[name].cost
+        targets.append((f"CPU time of {name} at most {limit} times that of Encrypt", f"{cost:.2f}", cost <= limit))
+
     print("\n| target | measured | met |\n| --- | ---: | --- |")
     for target, measured, met in targets:
         print(f"| {target} | {measured} | {'yes' if met else 'no'} |")

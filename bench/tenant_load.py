@@ -18,7 +18,8 @@ from installation import Cloud
 from kms import CONNECTIONS, CONTEXT, PLAINTEXT, post
 from tenant import REGION, policy
 
-VERSIONS = {"iam": "2010-05-08", "sts": "2011-06-15"}
+VERSIONS = {"ec2": "2016-11-15", "iam": "2010-05-08", "sts": "2011-06-15"}
+TARGETS = {"kms": "TrentService", "tagging": "ResourceGroupsTaggingAPI_20170126"}
 
 
 @dataclass
@@ -30,8 +31,8 @@ class Call:
     def signed(self, address: str) -> tuple[dict[str, str], str]:
         """The headers and the body. A boto3 client for each principal would take most of the set-up's time."""
         service, operation = self.action.split(":")
-        if service == "kms":
-            headers, body = {"content-type": "application/x-amz-json-1.1", "x-amz-target": f"TrentService.{operation}"}, json.dumps(self.parameters)
+        if service in TARGETS:
+            headers, body = {"content-type": "application/x-amz-json-1.1", "x-amz-target": f"{TARGETS[service]}.{operation}"}, json.dumps(self.parameters)
         else:
             headers = {"content-type": "application/x-www-form-urlencoded"}
             body = urlencode({"Action": operation, "Version": VERSIONS[service]} | self.parameters)

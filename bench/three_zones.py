@@ -15,7 +15,7 @@ from kms import CONNECTIONS
 from pki import Pki
 from turns import ROUNDS, in_turn, rounds_line
 from verdict import exit_code
-from zoned_cloud import ZonedCloud
+from zoned_cloud import REPORT, TAG_KEYS, TAG_SUBNETS, ZonedCloud
 from zoned_vault import ZonedVault
 from zones import ISOLATED
 
@@ -26,10 +26,12 @@ GRANTS_PER_SECOND = 5
 UNDISTURBED = f"Encrypt, {CONNECTIONS} callers"
 DISTURBED = f"{UNDISTURBED}, while the key gets {GRANTS_PER_SECOND} grants a second"
 ROUND_TRIP = "a round trip, as measured"
-LATENCIES, RATES = [ROUND_TRIP, *WRITES, "CreateKey", "Encrypt"], [*CROWDS, UNDISTURBED, DISTURBED]
+OTHER_CALLS = ["CreateRole", "DeleteRole", "CreateNetworkInterface", TAG_KEYS, TAG_SUBNETS, REPORT]
+LATENCIES, RATES = [ROUND_TRIP, *WRITES, "CreateKey", *OTHER_CALLS, "Encrypt"], [*CROWDS, UNDISTURBED, DISTURBED]
 
 # These hold at FAR_MS. An `Encrypt` that left its zone would take a whole round trip.
-LATENCY_TARGETS_MS = dict.fromkeys(WRITES, 100) | {"CreateKey": 200, "Encrypt": FAR_MS // 2}
+# A commit also waits for the standby, so a write of one round trip needs two, and the other calls need at most five.
+LATENCY_TARGETS_MS = dict.fromkeys(WRITES, 5 * FAR_MS // 2) | dict.fromkeys(OTHER_CALLS, 6 * FAR_MS) | {"CreateKey": 140, "Encrypt": FAR_MS // 2}
 RATE_TARGETS = {8: 40, 32: 100}
 # This holds at NEAR_MS.
 DISTURBED_TARGET = 0.5
@@ -42,7 +44,7 @@ Samples = dict[tuple[int, str], dict[str, list[float]]]
 def one_round(system: System, seconds: int, is_reversed: bool) -> Iterator[tuple[str, float]]:
     """Each kind of load has a key of its own, so that none pays for the grants of another."""
     server = system.server
-    for operation, next_request in system.calls_on_new_key().items():
+    for operation, next_request in (system.calls_on_new_key() | system.other_calls()).items():
         yield operation, server.latency_ms(next_request, seconds / 2)
 
     for row, (operation, callers) in CROWDS.items():
@@ -91,6 +93,11 @@ def targets(samples: Samples) -> Iterator[tuple[str, float, bool]]:
             yield f"at {FAR_MS} ms, {row}: at most {limit} ms", median(far[row]), median(far[row]) <= limit
         for row, (_, callers) in CROWDS.items():
             yield f"at {FAR_MS} ms, {row}: at least {RATE_TARGETS[callers]} a second", median(far[row]), median(far[row]) >= RATE_TARGETS[callers]
+
+    if far and (vault := samples.get((FAR_MS, ZonedVault.name))):
+        for row in filter(vault.__contains__, WRITES):
+            ratio = median(far[row]) / median(vault[row])
+            yield f"at {FAR_MS} ms, {row}: at most Vault's time", ratio, ratio <= 1
 
     if near := samples.get((NEAR_MS, ZonedCloud.name)):
         share = median(disturbed / quiet for disturbed, quiet in zip(near[DISTURBED], near[UNDISTURBED], strict=True))

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from backup_store import directory_store
 from botocore.credentials import Credentials
-from callers import NextRequest, Request, Server, unique
+from callers import NextRequest, Request, Server, role_calls, unique
 from distant_zones import HOME, NETWORK, ZONES, DistantZones, address
 from kms import CONTEXT, PLAINTEXT, QUOTAS
 from pki import Pki
@@ -21,6 +21,8 @@ from tenant_load import Call
 
 PRIMARY, STANDBY = (zone for zone in ZONES if zone != HOME)
 HSM_NUMBER = 3
+TAGGED_KEYS, TAGGED_SUBNETS, USERS = 20, 10, 20
+TAG_KEYS, TAG_SUBNETS, REPORT = f"TagResources, {TAGGED_KEYS} keys", f"CreateTags, {TAGGED_SUBNETS} subnets", f"GetCredentialReport, {USERS} users"
 # A front end remembers each HSM's quickest reply for up to two windows of 3 s.
 REMEASURE_SECONDS = 7
 
@@ -69,10 +71,17 @@ class ZonedCloud:
 
         account = cloud.create_account()
         self.root = f"arn:aws:iam::{account.id}:root"
-        trust = policy({"Action": "sts:AssumeRole", "Principal": {"AWS": self.root}})
-        self.role = account.iam.create_role(RoleName="job", AssumeRolePolicyDocument=trust)["Role"]["Arn"]
-        user = account.create_user("bench", {"Action": ["kms:*", "sts:AssumeRole"], "Resource": "*"})
+        self.trust = policy({"Action": "sts:AssumeRole", "Principal": {"AWS": self.root}})
+        self.role = account.iam.create_role(RoleName="job", AssumeRolePolicyDocument=self.trust)["Role"]["Arn"]
+        user = account.create_user("bench", {"Action": ["ec2:*", "iam:*", "kms:*", "sts:AssumeRole", "tag:*"], "Resource": "*"})
         self.credentials = Credentials(user.credentials["AccessKeyId"], user.credentials["SecretAccessKey"])
+
+        ec2 = account.client("ec2")
+        vpc = ec2.create_vpc(CidrBlock="10.0.0.0/16")["Vpc"]["VpcId"]
+        self.subnets = [ec2.create_subnet(VpcId=vpc, CidrBlock=f"10.0.{16 * it}.0/20")["Subnet"]["SubnetId"] for it in range(TAGGED_SUBNETS)]
+        self.keys = [account.kms.create_key()["KeyMetadata"]["Arn"] for _ in range(TAGGED_KEYS)]
+        for number in range(USERS):
+            account.create_user(f"user-{number}")
 
     def leader_zone(self) -> str:
         return next(it["zone"] for it in self.service_cluster.hsms() if it["leader"])
@@ -83,6 +92,18 @@ class ZonedCloud:
 
     def request(self, action: str, **parameters: object) -> Request:
         return Request("/", *Call(self.credentials, action, parameters).signed(self.server.address))
+
+    def other_calls(self) -> dict[str, NextRequest]:
+        name = unique()
+        subnets = {f"ResourceId.{index}": it for index, it in enumerate(self.subnets, 1)}
+        create = self.request("iam:CreateRole", RoleName=name, AssumeRolePolicyDocument=self.trust)
+
+        return role_calls(self.server, create, self.request("iam:DeleteRole", RoleName=name)) | {
+            "CreateNetworkInterface": lambda: self.request("ec2:CreateNetworkInterface", SubnetId=self.subnets[0]),
+            TAG_KEYS: lambda: self.request("tagging:TagResources", ResourceARNList=self.keys, Tags={"job": unique()}),
+            TAG_SUBNETS: lambda: self.request("ec2:CreateTags", **subnets, **{"Tag.1.Key": "job", "Tag.1.Value": unique()}),
+            REPORT: lambda: self.request("iam:GetCredentialReport"),
+        }
 
     def calls_on_new_key(self) -> dict[str, NextRequest]:
         key = json.loads(self.server.call(self.request("kms:CreateKey")))["KeyMetadata"]["KeyId"]

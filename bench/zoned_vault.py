@@ -4,10 +4,11 @@ import contextlib
 import json
 import os
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from callers import NextRequest, Request, Server, unique
+from callers import NextRequest, Request, Server, role_calls, unique
 from distant_zones import HOME, ZONES, DistantZones, address
 from kms import PLAINTEXT
 from pki import Pki
@@ -73,6 +74,10 @@ class ZonedVault:
 
     def request(self, path: str, **parameters: object) -> Request:
         return Request(f"/v1/{path}", {"host": self.server.address, "x-vault-token": self.token}, json.dumps(parameters))
+
+    def other_calls(self) -> dict[str, NextRequest]:
+        create = self.request(f"auth/token/roles/{unique()}", allowed_policies=["default"])
+        return role_calls(self.server, create, replace(create, method="DELETE", body=""))
 
     def calls_on_new_key(self) -> dict[str, NextRequest]:
         """By the name of the call of AWS that each stands for."""
