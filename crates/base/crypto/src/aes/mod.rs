@@ -4,11 +4,14 @@
 //! A [`Key`] keeps both key schedules, so that using it again costs the cipher alone.
 
 use std::mem::MaybeUninit;
+use std::ptr::{null, null_mut};
 use std::sync::OnceLock;
 
 use crate::ffi;
 use zeroize::Zeroize as _;
 
+use crate::error::check;
+use crate::owned::Owned;
 use crate::{Error, Secret, padding};
 
 mod cmac;
@@ -118,12 +121,7 @@ impl Key {
     /// # Errors
     /// [`Error::DataLength`] if a block is not whole.
     pub fn encrypt_ecb(&self, data: &[u8]) -> Result<Vec<u8>, Error> {
-        whole_blocks(data)?;
-        let mut out = Vec::with_capacity(data.len());
-        for block in data.as_chunks().0 {
-            out.extend_from_slice(&self.encrypt_block(block));
-        }
-        Ok(out)
+        self.ecb(data, 1)
     }
 
     /// Decrypts whole blocks by ECB.
@@ -131,14 +129,42 @@ impl Key {
     /// # Errors
     /// [`Error::DataLength`] if a block is not whole.
     pub fn decrypt_ecb(&self, data: &[u8]) -> Result<Vec<u8>, Error> {
+        self.ecb(data, 0)
+    }
+
+    /// Only the library's EVP interface processes several blocks at a time. It computes its own key schedule.
+    fn ecb(&self, data: &[u8], encrypt: i32) -> Result<Vec<u8>, Error> {
         whole_blocks(data)?;
-        let schedule = self.decrypt_schedule()?;
+        let key = self.bytes.expose();
+        let cipher = match key.len() {
+            16 => ffi::EVP_aes_128_ecb,
+            24 => ffi::EVP_aes_192_ecb,
+            _ => ffi::EVP_aes_256_ecb,
+        };
+        // SAFETY: takes nothing and returns a constant of the library.
+        let cipher = unsafe { cipher() };
+
+        // SAFETY: takes nothing and returns a new object.
+        let context = Owned::new(unsafe { ffi::EVP_CIPHER_CTX_new() }, Error::Library)?;
+        // SAFETY: the context is live, the key has the cipher's length, and ECB reads no IV.
+        let done = unsafe {
+            ffi::EVP_CipherInit_ex(
+                context.as_ptr(),
+                cipher,
+                null_mut(),
+                key.as_ptr(),
+                null(),
+                encrypt,
+            )
+        };
+        check(done, Error::Library)?;
+
         let mut out = vec![0; data.len()];
-        let (blocks, _) = data.as_chunks::<BLOCK_BYTES>();
-        for (block, to) in blocks.iter().zip(out.as_chunks_mut::<BLOCK_BYTES>().0) {
-            // SAFETY: both chunks are one block, and the schedule is live.
-            unsafe { ffi::AES_decrypt(block.as_ptr(), to.as_mut_ptr(), &raw const schedule.0) };
-        }
+        // SAFETY: the context has a key, and `out` is as long as `data`, which is whole blocks.
+        let done = unsafe {
+            ffi::EVP_Cipher(context.as_ptr(), out.as_mut_ptr(), data.as_ptr(), data.len())
+        };
+        check(done, Error::Library)?;
         Ok(out)
     }
 
