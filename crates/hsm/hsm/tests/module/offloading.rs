@@ -2,8 +2,12 @@
 
 use casemate_hsm::Outcome;
 use casemate_hsm::limits::SEARCHED_IN_PLACE;
-use casemate_protocol::messages::{Answer, Ask, Empty, FindObjects, GenerateKey, Operation};
-use casemate_protocol::{Attribute, AttributeType, Mechanism, ObjectClass, Role, Template};
+use casemate_protocol::messages::{
+    Answer, Ask, Empty, FindObjects, GenerateKey, Operation, UnwrapKey, WrapKey,
+};
+use casemate_protocol::{
+    Attribute, AttributeType, KeyType, Mechanism, ObjectClass, Role, Template,
+};
 
 use crate::keys::{flags, plain};
 use crate::one_hsm::{Begun, Connection, Hsm, describe};
@@ -100,6 +104,40 @@ fn long_cmac_is_offloaded() {
     };
     assert!(matches!(sign(16), Outcome::Reply(_)));
     assert!(matches!(sign(1 << 20), Outcome::Offload(_)));
+}
+
+#[test]
+fn a_secret_key_is_wrapped_and_unwrapped_inline_under_an_aes_key() {
+    let mut hsm = Hsm::active();
+    let mut user = hsm.log_in("app", Role::CryptoUser);
+    let usages = [AttributeType::Wrap, AttributeType::Unwrap, AttributeType::Extractable];
+    let template =
+        flags(&usages.map(|it| (it, true))).with(Attribute::number(AttributeType::ValueLen, 32));
+    let ask = GenerateKey { mechanism: plain(Mechanism::AesKeyGen), template: Some(template) };
+    let Answer::Made(made) = user.ask(&mut hsm, Ask::GenerateKey(ask)) else { panic!("no key") };
+
+    let (key, mechanism) = (made.object, plain(Mechanism::AesKeyWrapKwp));
+    let wrap =
+        WrapKey { wrapping_key: key.clone(), mechanism: mechanism.clone(), key: key.clone() };
+    let Outcome::Reply(answered) = user.outcome(&hsm, Ask::WrapKey(wrap)) else { panic!() };
+    let Some(Answer::Data(wrapped)) = answered.reply.answer else { panic!("nothing is wrapped") };
+
+    let mut unwrap = |class: ObjectClass, key_type: KeyType, wrapped| {
+        let template = Template::default()
+            .with(Attribute::number(AttributeType::Class, class.number()))
+            .with(Attribute::number(AttributeType::KeyType, key_type.number()));
+        let (unwrapping_key, mechanism) = (key.clone(), mechanism.clone());
+        let request = UnwrapKey { unwrapping_key, mechanism, wrapped, template: Some(template) };
+        user.outcome(&hsm, Ask::UnwrapKey(request))
+    };
+    let short = unwrap(ObjectClass::SecretKey, KeyType::Aes, wrapped.data.clone());
+    assert!(
+        matches!(short, Outcome::Reply(it) if matches!(it.reply.answer, Some(Answer::Made(_))))
+    );
+
+    let long = unwrap(ObjectClass::SecretKey, KeyType::Aes, vec![0; 1 << 20].into());
+    let private = unwrap(ObjectClass::PrivateKey, KeyType::Rsa, wrapped.data);
+    assert!(matches!((long, private), (Outcome::Offload(_), Outcome::Offload(_))));
 }
 
 /// The status is needed most under load, when offloaded work has to wait for idle time.

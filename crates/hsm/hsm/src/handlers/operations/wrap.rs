@@ -20,7 +20,7 @@ use prost::Message as _;
 use super::cipher::{KWP_IV, aes_decrypt, aes_encrypt, check_gcm_iv, count_gcm};
 use super::parameters::{gcm, invalid, none, oaep, required};
 use super::usable;
-use super::{UNWRAP, Usable, WRAP, operation_error, zero_padding};
+use super::{UNWRAP, Usable, WRAP, operation_error, run, zero_padding};
 use crate::commands::quorum::table::KeyAction;
 use crate::handlers::objects::header::header;
 use crate::handlers::objects::{ObjectFactory, access};
@@ -31,6 +31,9 @@ use crate::state::objects::key::{OpenKey, ml_dsa_set};
 use crate::state::objects::material::Draft;
 use crate::state::objects::object::{Header, Object};
 use crate::state::objects::rules::Function;
+
+/// The size at which AES key wrap takes about 100 µs: it encrypts twelve blocks, one after another, for each 16 bytes.
+const LONG_WRAP_BYTES: usize = 4 << 10;
 
 pub(super) fn wrap(context: &Context<'_>, request: &WrapKey) -> Result<Outcome, Error> {
     let mechanism = request.mechanism.clone();
@@ -48,10 +51,13 @@ pub(super) fn wrap(context: &Context<'_>, request: &WrapKey) -> Result<Outcome, 
     check_gcm_iv(context, &wrapping, mechanism.as_ref())?;
     count_gcm(context, &wrapping)?;
 
-    Ok(Outcome::offload(move || {
-        let wrapped = wrap_bytes(&wrapping.key, wrapping.row, mechanism.as_ref(), &payload);
-        wrapped.map(Outcome::answer).into()
-    }))
+    let slow = !is_short(&wrapping.key, payload.len());
+    Ok(run(slow, move || wrap_bytes(&wrapping.key, wrapping.row, mechanism.as_ref(), &payload)))
+}
+
+/// Whether wrapping or unwrapping so many bytes under this key is short enough to run inline.
+const fn is_short(key: &OpenKey, bytes: usize) -> bool {
+    matches!(key, OpenKey::Aes(_)) && bytes <= LONG_WRAP_BYTES
 }
 
 /// Restricts a secret key that is or was trusted to AES key wrap (SP 800-38F). Other modes would reveal the wrapped key
@@ -253,7 +259,9 @@ pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outco
     let stated = template.number(AttributeType::ValueLen)?.or(fixed);
     let stated = stated.filter(|_| !by.flags.is_or_was_trusted());
 
-    Ok(Outcome::offload(move || {
+    // A private key is validated, which is slow.
+    let is_inline = class == ObjectClass::SecretKey && is_short(&unwrapping.key, wrapped.len());
+    let finish = move || {
         let value = unwrap_bytes(&unwrapping.key, unwrapping.row, mechanism.as_ref(), &wrapped);
         let made = value.and_then(|value| {
             let length = if class == ObjectClass::PrivateKey {
@@ -270,7 +278,8 @@ pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outco
             factory.one(draft)
         });
         made.into()
-    }))
+    };
+    Ok(if is_inline { finish() } else { Outcome::offload(finish) })
 }
 
 /// Replaces the key type [`EC_OR_EDWARDS`] by one of the two, and returns whether the wrapped key may still decide.
