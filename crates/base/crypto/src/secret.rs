@@ -66,6 +66,12 @@ impl Secret {
         &self.0
     }
 
+    /// Gives the bytes up without a copy. Wiping them is then the caller's duty.
+    #[must_use]
+    pub fn into_vec(mut self) -> Vec<u8> {
+        std::mem::take(&mut self.0)
+    }
+
     /// Returns the number of bytes.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -13,6 +13,8 @@
 
 use std::io;
 
+use prost::Message;
+
 use crate::error::Error;
 use crate::limits;
 
@@ -95,6 +97,57 @@ pub fn write(out: &mut Vec<u8>, sequence: u64, message: &[u8]) -> Result<(), Err
         }
         rest = after;
     }
+}
+
+/// Returns the length of the frames of a message with `length` bytes.
+#[must_use]
+pub const fn framed_len(length: usize) -> usize {
+    let frames = if length == 0 { 1 } else { length.div_ceil(limits::FRAME_BYTES_MAX) };
+    length.saturating_add(frames.saturating_mul(HEADER_BYTES))
+}
+
+/// Like [`write`], but encodes the message straight into `out`, which does not grow if it has space for [`framed_len`].
+///
+/// # Errors
+/// As [`write`].
+pub fn encode(out: &mut Vec<u8>, sequence: u64, message: &impl Message) -> Result<(), Error> {
+    let length = message.encoded_len();
+    if length > limits::MESSAGE_BYTES_MAX {
+        return Err(Error::MessageTooLarge);
+    }
+
+    let start = out.len();
+    out.extend_from_slice(&[0; HEADER_BYTES]);
+    message.encode_raw(out);
+    out.resize(start.saturating_add(framed_len(length)), 0);
+    insert_headers(out.get_mut(start..).ok_or(Error::Internal)?, sequence, length)
+}
+
+/// Turns a blank header, a message of `length` bytes, and space for the further headers into frames. The fragments move
+/// to their places from the last to the first, which stays where it is.
+fn insert_headers(frames: &mut [u8], sequence: u64, length: usize) -> Result<(), Error> {
+    for number in (0..length.div_ceil(limits::FRAME_BYTES_MAX).max(1)).rev() {
+        let offset = number.saturating_mul(limits::FRAME_BYTES_MAX);
+        let rest = length.saturating_sub(offset);
+        let length = rest.min(limits::FRAME_BYTES_MAX);
+        let header = Header { length, more: rest > length, sequence }.encode()?;
+
+        let from = offset.saturating_add(HEADER_BYTES);
+        let to = from.saturating_add(number.saturating_mul(HEADER_BYTES));
+        if to != from {
+            frames.copy_within(from..from.saturating_add(length), to);
+        }
+        let place = frames.get_mut(to.saturating_sub(HEADER_BYTES)..to).ok_or(Error::Internal)?;
+        place.copy_from_slice(&header);
+    }
+    Ok(())
+}
+
+/// Returns the capacity for a message whose first fragment has this length. Data of exactly one frame is common, and
+/// leaves only the message's other fields for the second fragment, for which the buffer should not have to double.
+#[must_use]
+pub const fn first_capacity(length: usize, more: bool) -> usize {
+    if more { length.saturating_add(length / 256) } else { length }
 }
 
 /// A frame at the start of some input.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use casemate_protocol::frame::{self, Frame};
 use casemate_protocol::{Error, limits as wire};
 
+use super::frames::reserve;
 use super::state::{Link, Reading};
 use crate::platform::{READABLE, WRITABLE};
 use crate::received::{close_reason, decrypt};
@@ -66,6 +67,16 @@ impl Link {
         }
         drop(reading);
         self.pass_reader_role();
+    }
+
+    /// Whether the HSM was heard from within `silence_max`, and has not closed the connection since.
+    pub(crate) fn is_alive(&self, silence_max: Duration) -> bool {
+        // This check comes first, because what the socket holds may have arrived long ago.
+        if self.heard().elapsed() > silence_max {
+            return false;
+        }
+        self.read_available();
+        self.is_open()
     }
 
     /// Waits for input, busy-polling first if that has paid off recently.
@@ -151,7 +162,10 @@ impl Link {
             frame::read(&input[at..]).map_err(io::Error::other)?
         {
             at += taken;
-            let mut message = reading.fragments.remove(&header.sequence).unwrap_or_default();
+            let mut message = reading.fragments.remove(&header.sequence).unwrap_or_else(|| {
+                Vec::with_capacity(frame::first_capacity(payload.len(), header.more)).into()
+            });
+            reserve(&mut message, payload.len());
             message.extend_from_slice(payload);
             if message.len() > wire::MESSAGE_BYTES_MAX {
                 return Err(io::Error::other(Error::MessageTooLarge));

@@ -251,7 +251,7 @@ pub(super) fn aes_decrypt(
         Error::DataLength => Error::EncryptedDataLength,
         error => error,
     };
-    let to_vec = |secret: casemate_crypto::Secret| secret.expose().to_vec();
+    let to_vec = casemate_crypto::Secret::into_vec;
     match row.mechanism {
         Mechanism::AesEcb => none(mechanism, row).and_then(|()| key.decrypt_ecb(data).map_err(map)),
         Mechanism::AesCbcPad if last => {

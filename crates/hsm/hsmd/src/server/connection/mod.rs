@@ -378,6 +378,9 @@ impl Connection {
         if !known && !more {
             return Ok(Some((Bytes::copy_from_slice(payload), held)));
         }
+        if !known {
+            message.reserve_exact(frame::first_capacity(payload.len(), more));
+        }
         message.extend_from_slice(payload);
         if !more {
             return Ok(Some((message.into(), held)));
@@ -464,6 +467,6 @@ impl Connection {
             reply.index.clone_from(&token);
             self.token = token;
         }
-        self.write_reply(sequence, &reply);
+        self.write_reply(sequence, reply);
     }
 }

@@ -13,16 +13,15 @@ fn reply_error(error: Error) -> Vec<u8> {
 }
 
 impl Connection {
-    /// Encodes a reply that fits one frame in place.
-    pub(super) fn write_reply(&mut self, sequence: u64, reply: &Reply) {
-        let length = reply.encoded_len();
-        let Ok(header) = (frame::Header { length, more: false, sequence }).encode() else {
-            return self.write(sequence, &reply.encode_to_vec());
-        };
-        let mut frame = Vec::with_capacity(header.len() + length);
-        frame.extend_from_slice(&header);
-        reply.encode_raw(&mut frame);
-        self.write_frames(sequence, frame);
+    /// Takes the reply, so that its data is freed before TLS needs as much memory again.
+    pub(super) fn write_reply(&mut self, sequence: u64, reply: Reply) {
+        let mut frames = Vec::with_capacity(frame::framed_len(reply.encoded_len()));
+        let encoded = frame::encode(&mut frames, sequence, &reply);
+        drop(reply);
+        match encoded {
+            Ok(()) => self.write_frames(sequence, frames),
+            Err(error) => self.write(sequence, &reply_error(error)),
+        }
     }
 
     pub(super) fn write(&mut self, sequence: u64, message: &[u8]) {
