@@ -37,6 +37,7 @@ PARTS = {
     "footprint": "python bench/footprint.py",
     "regression": "python bench/regression.py",
     "core": "casemate-bench",
+    "jobs": "python bench/jobs.py",
     "tls": "bench/tls",
     "cloud": "python bench/cloud.py",
     "dev-run": "python bench/dev_run.py",
