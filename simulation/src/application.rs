@@ -154,6 +154,12 @@ impl Application {
         Ok(self.connections.world().who_uses(key, process, &named))
     }
 
+    /// Returns the id that this process has chosen for itself.
+    #[must_use]
+    pub fn instance(&self) -> [u8; 16] {
+        self.connections.instance()
+    }
+
     /// Returns an HSM's hello.
     ///
     /// # Errors

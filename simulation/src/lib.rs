@@ -19,6 +19,8 @@ mod backup;
 pub mod client;
 mod connections;
 pub mod customer;
+#[cfg(test)]
+mod deferred_revocations;
 pub mod disk;
 pub mod faults;
 mod founding;

@@ -196,7 +196,7 @@ fn initial_state(
     (history, workload, Some(backup.records))
 }
 
-fn end(world: &World) {
+pub(crate) fn end(world: &World) {
     for node in world.nodes() {
         world.crash(node, End::Kill);
     }
@@ -247,7 +247,7 @@ fn or_panics(world: &World, part: impl FnOnce()) {
 }
 
 /// Runs until `over`, and reports a timeout as a violation.
-fn within(world: &World, what: &str, mut over: impl FnMut() -> bool) {
+pub(crate) fn within(world: &World, what: &str, mut over: impl FnMut() -> bool) {
     let until = world.simulation.time() + TIMEOUT;
     let mut late = false;
     world.run_until(|| {
@@ -261,7 +261,7 @@ fn within(world: &World, what: &str, mut over: impl FnMut() -> bool) {
 }
 
 /// Runs a task in the outside world to completion.
-fn finish(world: &World, what: &str, task: impl Future<Output = ()> + Send + 'static) {
+pub(crate) fn finish(world: &World, what: &str, task: impl Future<Output = ()> + Send + 'static) {
     let done = Arc::new(AtomicBool::new(false));
     let told = Arc::clone(&done);
     world.spawn(async move {
@@ -272,7 +272,7 @@ fn finish(world: &World, what: &str, task: impl Future<Output = ()> + Send + 'st
 }
 
 /// Creates a cluster, or restores one from `records`.
-fn make(world: &World, (hsms, witnessed): (u64, bool), records: Option<Vec<Vec<u8>>>) {
+pub(crate) fn make(world: &World, (hsms, witnessed): (u64, bool), records: Option<Vec<Vec<u8>>>) {
     let making = world.clone();
     finish(world, "making the cluster", async move {
         let made = async {

@@ -8,6 +8,7 @@ mod balancing;
 mod certificates;
 mod clocks;
 mod compromised_witness;
+mod deferred_revocations;
 mod failover;
 mod fencing;
 mod firewall;

@@ -10,6 +10,7 @@ use casemate_sdk::{Attributes, Config, Credentials, KeySpec, Search};
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 use serde_json::Value;
 
+use crate::scenarios::deferred_revocations::session_key;
 use crate::scenarios::load::Load;
 use crate::scenarios::members::remover;
 use crate::scenarios::revocation::Stopped;
@@ -119,6 +120,26 @@ fn an_older_hsm_serves_a_second_login_and_a_stamped_search() {
         .unwrap();
     let mut search = Search::new(Attributes::new().label("found")).with_stamp();
     assert_eq!(search.next_page(&client, 10).unwrap().len(), 1);
+}
+
+#[test]
+#[ignore = "a slow test, which `make test-all` runs"]
+fn a_mixed_cluster_commits_each_destruction_and_logout_before_it_replies() {
+    let cluster = older_cluster();
+    restart(&cluster, 1);
+
+    for number in [1, 2] {
+        let client = user_of(&cluster, number);
+        let key = session_key(&client);
+        let before = status(&client).index;
+        client.destroy(key).unwrap();
+        assert!(status(&client).index > before, "HSM {number}");
+
+        let client = user_of(&cluster, number);
+        let before = status(&client).index;
+        client.log_out_soon().unwrap();
+        assert!(status(&client).index > before, "HSM {number}");
+    }
 }
 
 #[test]

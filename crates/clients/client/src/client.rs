@@ -15,6 +15,7 @@ use prost::Message as _;
 
 use crate::config::Config;
 use crate::core::{ClientWatermark, HSMS_MAX, Hsms, MembershipViews, ReplyVisibility, WriteWindow};
+use crate::destruction::Destroyed;
 use crate::endpoint::Endpoint;
 use crate::error::{AttemptError, ClientError};
 use crate::link::Link;
@@ -52,6 +53,7 @@ pub struct Client {
     pub(crate) changes: Mutex<WriteWindow>,
     pub(crate) seen: ClientWatermark,
     pub(crate) scopes: Scopes,
+    pub(crate) destroyed: Destroyed,
     /// The cluster that this client reached first, if its configuration accepts any.
     first_cluster: OnceLock<Vec<u8>>,
     unconfirmed: Unconfirmed,
@@ -99,6 +101,7 @@ impl Client {
             changes: Mutex::default(),
             seen: ClientWatermark::default(),
             scopes: Scopes::default(),
+            destroyed: Destroyed::default(),
             first_cluster: OnceLock::new(),
             unconfirmed: Unconfirmed::default(),
             down: AtomicBool::new(false),

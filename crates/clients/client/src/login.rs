@@ -104,6 +104,7 @@ impl Client {
         let renew = renewal(&answer);
         let renewed = Session {
             number,
+            may_suspend: answer.may_suspend,
             ticket: answer.ticket,
             secret: Arc::new(Secret::from_vec(answer.secret)),
             ..before.clone()
@@ -271,13 +272,16 @@ impl Client {
         let role = Role::from_number(logged_in.role).ok_or(ClientError::Unexpected)?;
         let who = LoggedIn { user: logged_in.user, role };
         let kept = self.config().keep_password;
+        let resumed = self.resumed_generation(&logged_in.secret);
         let session = Session {
-            number: self.log_in.next(),
+            number: resumed.unwrap_or_else(|| self.log_in.next()),
             who: who.clone(),
             ticket: logged_in.ticket,
             secret: Arc::new(Secret::from_vec(logged_in.secret)),
             password: kept.then(|| Arc::new(Secret::from_slice(password.as_bytes()))),
             password_changes: 0,
+            checked_by: hsm,
+            may_suspend: logged_in.may_suspend,
         };
         let number = session.number;
         *lock(&self.log_in.session) = Some(Arc::new(session));

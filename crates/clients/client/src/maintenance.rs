@@ -85,6 +85,8 @@ impl Client {
         if !self.hsms.is_any_ready() {
             self.retry_configured(now);
             self.hsms.probe_next(now);
+        } else if self.is_suspended(now) {
+            return None;
         }
         let hsm = self.hsms.due(now)?;
         if self.config.every_hsm || self.hsms.is_ready(hsm) || !self.hsms.is_any_ready() {

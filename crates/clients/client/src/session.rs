@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use casemate_crypto::Secret;
 use casemate_protocol::Role;
 
-use crate::link::Link;
+use crate::link::{Link, Pending};
 use crate::sync::lock;
 
 /// The user who is logged in.
@@ -30,6 +30,18 @@ pub(crate) struct Session {
     pub(crate) password: Option<Arc<Secret>>,
     /// Counts password changes, so that a concurrent renewal cannot bring an older ticket back.
     pub(crate) password_changes: u32,
+    /// The HSM that checked the password.
+    pub(crate) checked_by: usize,
+    /// Whether the cluster lets this login be [suspended](crate::suspension).
+    pub(crate) may_suspend: bool,
+}
+
+/// A [suspended](crate::suspension) login.
+pub(crate) struct Suspension {
+    pub(crate) hsm: usize,
+    pub(crate) since: Instant,
+    /// The HSM's confirmation, until a call has read it.
+    pub(crate) reply: Option<Pending>,
 }
 
 /// A login that one HSM attributed to an earlier incarnation, and that another HSM then served.
@@ -57,6 +69,9 @@ pub(crate) struct LogInState {
     /// The last login that has ended, without its password. Its ticket accompanies the next logins, so that the cluster
     /// can tell a former password from a guess.
     ended: Mutex<Option<Arc<Session>>>,
+    /// The latest generation that has asked for a new object, which may be a session object.
+    pub(crate) last_creator: AtomicU64,
+    pub(crate) suspension: Mutex<Option<Suspension>>,
 }
 
 /// After a reported restore was disproved, the report is believed again only if no HSM serves for this long. The others

@@ -1,9 +1,11 @@
 //! The operations that a session has started: the SDK's streams, plus PKCS#11's state.
 
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use casemate_sdk::{
-    Attributes, Buffer, Cipher, Digest, KeyInfo, KeyType, Object, Search, Signer, Verifier,
+    Attributes, Buffer, Cipher, Ciphertext, Digest, KeyInfo, KeyType, Mechanism, Object, Search,
+    Signer, Verifier,
 };
 use cryptoki_sys as ck;
 
@@ -21,6 +23,7 @@ pub(crate) struct Active {
     pub(crate) decrypt: Option<Ciphering>,
     pub(crate) message_encrypt: Option<Object>,
     pub(crate) message_decrypt: Option<Object>,
+    pub(crate) wrapped: Option<KeptWrap>,
 }
 
 impl Active {
@@ -51,6 +54,33 @@ impl Active {
         if has(ck::CKF_MESSAGE_DECRYPT) {
             self.message_decrypt = None;
         }
+    }
+}
+
+/// All that the result of a `C_WrapKey` depends on in this process.
+#[derive(PartialEq)]
+pub(crate) struct WrapRequest {
+    pub(crate) mechanism: Mechanism,
+    /// The wrapping key and the wrapped key.
+    pub(crate) handles: (ck::CK_OBJECT_HANDLE, ck::CK_OBJECT_HANDLE),
+    pub(crate) login_generation: u64,
+    /// See [`crate::token::Token::writes`].
+    pub(crate) writes: u64,
+}
+
+/// A wrapped key of which the program has so far got only the length.
+pub(crate) struct KeptWrap {
+    pub(crate) request: WrapRequest,
+    pub(crate) sent: Instant,
+    pub(crate) result: Ciphertext,
+}
+
+impl KeptWrap {
+    /// Bounds how late another client's change of the keys is noticed.
+    const LIFETIME: Duration = Duration::from_secs(1);
+
+    pub(crate) fn answers(&self, request: &WrapRequest, now: Instant) -> bool {
+        self.request == *request && now.saturating_duration_since(self.sent) < Self::LIFETIME
     }
 }
 

@@ -23,6 +23,8 @@ pub(crate) struct Token {
     pub(crate) objects: Objects,
     pub(crate) prefetch: Prefetch,
     pub(crate) ivs: IvPolicy,
+    /// Counts this process's changes and destructions of objects.
+    pub(crate) writes: AtomicU64,
     /// The last login generation that was seen.
     log_in_seen: AtomicU64,
 }
@@ -41,6 +43,7 @@ impl Token {
             objects: Objects::default(),
             prefetch: Prefetch::new(file.prefetch_attributes),
             ivs: IvPolicy::default(),
+            writes: AtomicU64::new(0),
             log_in_seen: AtomicU64::new(0),
         }
     }
@@ -102,23 +105,34 @@ impl Token {
         self.client.is_logged_in()
     }
 
-    /// Logs out, and drops the session objects.
+    /// Logs out on every HSM, and drops the session objects.
     pub(crate) fn log_out(&self) -> Result<()> {
+        self.log_out_by(Client::logout)
+    }
+
+    /// Like [`Self::log_out`], because the last session has closed. Many programs then log in again at once.
+    pub(crate) fn log_out_implicitly(&self) -> Result<()> {
+        self.log_out_by(Client::logout_soon)
+    }
+
+    fn log_out_by(&self, logout: Logout) -> Result<()> {
         if !self.is_logged_in() {
             return Err(Code::USER_NOT_LOGGED_IN);
         }
         self.objects.forget_all();
-        end_log_in(&self.client);
+        end_log_in(&self.client, logout);
         // Concurrent calls may have created more.
         self.objects.forget_all();
         Ok(())
     }
 }
 
+type Logout = fn(&Client) -> casemate_sdk::Result<()>;
+
 /// Logs out if logged in. A logout that does not reach the cluster is only logged.
-pub(crate) fn end_log_in(client: &Client) {
+pub(crate) fn end_log_in(client: &Client, logout: Logout) {
     if client.is_logged_in()
-        && let Err(cause) = client.logout()
+        && let Err(cause) = logout(client)
     {
         tracing::warn!(%cause, "the logout did not reach the cluster: the ticket stays valid until it expires");
     }

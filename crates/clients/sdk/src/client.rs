@@ -130,6 +130,15 @@ impl Client {
         Ok(self.transport.log_out()?)
     }
 
+    /// Like [`Self::logout`], for a program that may log in again at once. If the login has created no object, this
+    /// neither waits nor closes the connections, and the cluster revokes the login within a second.
+    ///
+    /// # Errors
+    /// As [`Self::logout`].
+    pub fn logout_soon(&self) -> Result<()> {
+        Ok(self.transport.log_out_soon()?)
+    }
+
     /// Whether a user is logged in.
     #[must_use]
     pub fn is_logged_in(&self) -> bool {
@@ -142,7 +151,7 @@ impl Client {
         self.transport.logged_in().filter(|_| self.is_logged_in()).map(|login| login.user)
     }
 
-    /// A number that changes with each login, also an automatic one after an idle hour; 0 if there
+    /// A number that changes with each new login, also an automatic one after an idle hour; 0 if there
     /// is none. Session objects of earlier generations are invalid.
     #[must_use]
     pub fn login_generation(&self) -> u64 {

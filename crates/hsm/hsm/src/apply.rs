@@ -310,6 +310,7 @@ impl Applier {
             Change::Custody(change) => change.apply(&mut self.state, author),
             Change::Refused(error) => Err(error),
             Change::UsageCounters(counters) => counters.apply(&mut self.state, author, proposer),
+            Change::Discarded(objects) => objects.apply(&mut self.state, author),
             Change::LogOut { log_in, until } => {
                 let author = author.ok_or(Error::LogInRequired)?;
                 permits(Asker::from(Some(author.role)), Action::LogOut)?;

@@ -72,6 +72,14 @@ pub const MASKING_KEYS_KEPT: usize = 64;
 pub const SESSION_FLOORS_MAX: u64 = 65_536;
 /// Changed or destroyed session objects tracked for all logins: 128 MiB.
 pub const SESSION_FLOORS_TOTAL_MAX: usize = 1_048_576;
+/// Destroyed session objects per HSM whose revocation is not committed yet. Further destructions wait for a write.
+pub const DISCARDED_OBJECTS_MAX: usize = 16_384;
+/// Destroyed session objects per command, so that `apply` does not stall.
+pub const DISCARDED_OBJECTS_AT_ONCE: usize = 1_024;
+/// Milliseconds for which a suspended login can resume. The rest of a second is left for committing its logout.
+pub const SUSPENDED_LOG_IN_MS: u64 = 400;
+/// Suspended logins per HSM. Further ones are logged out at once.
+pub const SUSPENDED_LOG_INS_MAX: usize = 4_096;
 /// Milliseconds for which the reply to a write is kept for a retry: twice the longest deadline.
 pub const RETRY_WINDOW_MS: u64 = 600_000;
 const _: () = assert!(RETRY_WINDOW_MS >= 2 * casemate_protocol::limits::DEADLINE_MS_MAX);

@@ -236,7 +236,7 @@ pub const fn action_of(ask: &Ask) -> Action {
             Action::ManageSettings
         }
         Ask::LogIn(_) | Ask::ContinueLogIn(_) | Ask::UseTicket(_) => Action::LogIn,
-        Ask::LogOut(_) => Action::LogOut,
+        Ask::LogOut(_) | Ask::SuspendLogIn(_) => Action::LogOut,
         Ask::ListUsers(_) => Action::ListUsers,
         Ask::CreateUser(_) | Ask::DeleteUser(_) | Ask::RestrictUser(_) | Ask::ReviewUser(_) => {
             Action::ManageUsers
@@ -256,6 +256,7 @@ pub const fn action_of(ask: &Ask) -> Action {
         | Ask::CopyObject(_)
         | Ask::ShareObject(_)
         | Ask::Pinned(_)
+        | Ask::DiscardObject(_)
         | Ask::DestroyObject(_) => Action::ManageObjects,
         Ask::Sign(_)
         | Ask::Verify(_)

@@ -100,6 +100,7 @@ impl Validator {
             | Change::AuditExported(_)
             | Change::Refused(_)
             | Change::UsageCounters(_)
+            | Change::Discarded(_)
             | Change::Quorum(_) => return None,
         };
         Some(digest::sha256(&[&request.identity]))

@@ -63,8 +63,8 @@ pub use members::{
 };
 pub use mtls::{ChangeMtls, MtlsChange, MtlsPolicy, TrustAnchor};
 pub use objects::{
-    AttributeAnswer, Attributes, FindObjects, Found, FoundObject, GenerateKey, GenerateKeyPair,
-    GetAttributes, MadeObject, MadePair, ObjectAndTemplate, ObjectReference,
+    AttributeAnswer, Attributes, FindObjects, FollowUp, Found, FoundObject, GenerateKey,
+    GenerateKeyPair, GetAttributes, MadeObject, MadePair, ObjectAndTemplate, ObjectReference,
 };
 pub use operations::{Data, DeriveKey, Encapsulated, Operation, Part, UnwrapKey, Verify, WrapKey};
 pub use parameters::{
@@ -109,7 +109,7 @@ pub struct Request {
     /// The operation.
     #[prost(
         oneof = "Ask",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 92, 110, 111, 112, 113, 114, 115, 116, 117, 120, 121, 122, 123"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 92, 110, 111, 112, 113, 114, 115, 116, 117, 120, 121, 122, 123"
     )]
     pub ask: Option<Ask>,
 }
@@ -157,6 +157,10 @@ pub enum Ask {
     /// Ends the login, and invalidates its tickets and session keys. Answered by [`Answer::Done`].
     #[prost(message, tag = "22")]
     LogOut(Empty),
+    /// Logs this connection out at once, and ends the login within a second, unless the client logs in again on this
+    /// HSM first. The same login then resumes, so it must have no session objects. Answered by [`Answer::Done`].
+    #[prost(message, tag = "39")]
+    SuspendLogIn(Empty),
     /// Checks the logged-in user's password. Answered by [`Answer::Done`].
     #[prost(string, tag = "23")]
     ConfirmPassword(String),
@@ -211,6 +215,9 @@ pub enum Ask {
     /// Answered by [`Answer::Done`].
     #[prost(message, tag = "44")]
     DestroyObject(ObjectReference),
+    /// Destroys a session object without waiting for a write. Answered by [`Answer::Number`], with a [`FollowUp`].
+    #[prost(message, tag = "49")]
+    DiscardObject(ObjectReference),
     /// Answered by [`Answer::Done`] for token objects, by [`Answer::Made`] for session objects.
     #[prost(message, tag = "45")]
     SetAttributes(ObjectAndTemplate),

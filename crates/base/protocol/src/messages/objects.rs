@@ -96,12 +96,35 @@ pub struct MadeObject {
     /// The token object's number, or the session object's sealed form.
     #[prost(message, optional, tag = "1")]
     pub object: Option<ObjectReference>,
-    /// For a session object: its readable attributes, for searches in the client.
+    /// The readable attributes of a session object, for searches in the client, and of both halves of a key pair.
     #[prost(message, optional, tag = "2")]
     pub attributes: Option<Template>,
     /// A token object's [`Pin::Fingerprint`](super::Pin::Fingerprint), or 0.
     #[prost(fixed64, tag = "3")]
     pub fingerprint: u64,
+}
+
+/// What a client must still do after [`super::Ask::DiscardObject`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FollowUp {
+    /// Nothing.
+    Nothing = 0,
+    /// Send the request to a second HSM, because the first has the revocation only in its memory.
+    Copy = 1,
+    /// Send [`super::Ask::DestroyObject`], which waits for a write.
+    Write = 2,
+}
+
+impl FollowUp {
+    /// Reads the number on the wire. A number from a newer version takes the safe way.
+    #[must_use]
+    pub const fn from_number(number: u64) -> Self {
+        match number {
+            0 => Self::Nothing,
+            1 => Self::Copy,
+            _ => Self::Write,
+        }
+    }
 }
 
 /// A new key pair.

@@ -132,11 +132,13 @@ fn key_in(mechanism: &mut Option<MechanismUse>) -> Option<&mut ObjectReference> 
 }
 
 impl Ask {
-    /// Removes and returns the pins, which leaves the request with bare numbers.
+    /// Returns the references to objects in this request.
     #[expect(clippy::wildcard_enum_match_arm, reason = "an HSM refuses a pin that is left in")]
-    pub fn take_pins(&mut self) -> Pins {
-        let references = match self {
-            Self::DestroyObject(it) | Self::ObjectSize(it) => [Some(it), None, None],
+    pub fn references(&mut self) -> [Option<&mut ObjectReference>; 3] {
+        match self {
+            Self::DestroyObject(it) | Self::DiscardObject(it) | Self::ObjectSize(it) => {
+                [Some(it), None, None]
+            }
             Self::CopyObject(it) | Self::SetAttributes(it) => [it.object.as_mut(), None, None],
             Self::GetAttributes(it) => [it.object.as_mut(), None, None],
             Self::AttestKey(it) => [it.key.as_mut(), None, None],
@@ -156,16 +158,20 @@ impl Ask {
             Self::DeriveKey(it) | Self::Encapsulate(it) => {
                 [it.base_key.as_mut(), key_in(&mut it.mechanism), None]
             }
-            Self::Pinned(request) => {
-                let Some((pin, ask)) = request.parts() else { return Pins::default() };
-                *self = ask;
-                return [Some(pin), None, None];
-            }
-            _ => return Pins::default(),
-        };
+            _ => [None, None, None],
+        }
+    }
+
+    /// Removes and returns the pins, which leaves the request with bare numbers.
+    pub fn take_pins(&mut self) -> Pins {
+        if let Self::Pinned(request) = self {
+            let Some((pin, ask)) = request.parts() else { return Pins::default() };
+            *self = ask;
+            return [Some(pin), None, None];
+        }
 
         // Only a well-formed pin is removed. A session object's sealed form stays in the request.
-        references.map(|reference| {
+        self.references().map(|reference| {
             let reference = reference?;
             let pin = reference.pin()?;
             reference.session = Bytes::new();

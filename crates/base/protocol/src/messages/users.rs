@@ -128,6 +128,9 @@ pub struct LoggedIn {
     /// Seconds until the ticket expires.
     #[prost(uint64, tag = "6")]
     pub seconds: u64,
+    /// Whether the client may end the login by [`super::Ask::SuspendLogIn`].
+    #[prost(bool, tag = "7")]
+    pub may_suspend: bool,
 }
 
 /// A user's public details.

@@ -45,5 +45,6 @@ pub(super) const fn uses_key(ask: &Ask) -> bool {
             | Ask::UnwrapKey(_)
             | Ask::DeriveKey(_)
             | Ask::Decapsulate(_)
+            | Ask::DiscardObject(_)
     )
 }

@@ -13,10 +13,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use casemate_crypto::Wiped;
+use casemate_protocol::Error;
 use casemate_protocol::messages::{Answer, Ask, Request};
 
 use crate::client::{Client, final_error, wipe_password};
-use crate::core::{ATTEMPTS_MAX, Call, CallWatermark, Failure, Kind, Next};
+use crate::core::{ATTEMPTS_MAX, Call, CallWatermark, Failure, Kind, Next, ReplyVisibility};
 use crate::error::{AttemptError, ClientError};
 use crate::link::{Link, Pending};
 use crate::maintenance::backoff;
@@ -101,6 +102,7 @@ impl Client {
     pub(crate) fn ask(&self, ask: Ask, within: Duration) -> Result<Answered, ClientError> {
         let _asking = Asking::begin();
         let begun = Instant::now();
+        self.await_suspension();
         if self.hsms.is_any_ready() {
             self.maintain_others(begun);
         }
@@ -184,7 +186,7 @@ impl Client {
     }
 
     /// Returns this thread's connection to an HSM.
-    fn link(&self, hsm: usize, now: Instant) -> Option<Arc<Link>> {
+    pub(crate) fn link(&self, hsm: usize, now: Instant) -> Option<Arc<Link>> {
         let (log_in, waiting) = (self.log_in_number(), self.hsms.waiting(hsm));
         let endpoint = self.endpoints.get(hsm)?;
         let (link, needs_more) = endpoint.link(thread_number(), log_in, waiting, now)?;
@@ -269,6 +271,13 @@ impl<'a> Calling<'a> {
         transmit: impl FnOnce(Arc<Link>, u64, &Request) -> Result<Pending, AttemptError>,
     ) -> AttemptOutcome {
         let client = self.client;
+        // A retry must reach an HSM, because its first attempt may have taken effect.
+        if !self.call.is_repeated()
+            && self.request.ask.as_mut().is_some_and(|ask| client.destroyed.is_named_in(ask))
+        {
+            return Some((hsm, Err(AttemptError::Refused(Error::SessionKeyVoid))));
+        }
+
         let Some(link) = client.link(hsm, now) else {
             // The HSM's connections broke or carry another login, so it needs maintenance first.
             self.call.failed(hsm, Failure::NotSent, false, now);
@@ -281,6 +290,10 @@ impl<'a> Calling<'a> {
         if let Some(Ask::ContinueLogIn(request)) = &mut self.request.ask {
             request.ended = client.prove_ended_login(&link);
         }
+        if self.request.ask.as_ref().map(ReplyVisibility::by) == Some(ReplyVisibility::Made) {
+            client.log_in.last_creator.fetch_max(link.log_in_number(), Ordering::AcqRel);
+        }
+
         match transmit(link, self.sequence, self.request) {
             Ok(pending) => {
                 if let Some(free) = self.attempts.iter_mut().find(|attempt| attempt.is_none()) {

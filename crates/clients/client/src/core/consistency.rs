@@ -53,6 +53,7 @@ impl ReplyVisibility {
             | Ask::Members(_)
             | Ask::UseTicket(_)
             | Ask::Random(_)
+            | Ask::DiscardObject(_)
             | Ask::Sign(_)
             | Ask::Verify(_)
             | Ask::Encrypt(_)

@@ -58,6 +58,11 @@ impl Link {
         Ok(pending)
     }
 
+    /// Sends a request whose reply is of no interest. Returns whether the socket has accepted it.
+    pub(crate) fn tell(self: Arc<Self>, sequence: u64, request: &Request) -> bool {
+        self.ask_detached(sequence, request).is_ok_and(|pending| pending.link.has_sent_all())
+    }
+
     /// Sends a request and waits for its reply.
     pub(crate) fn round_trip(
         self: &Arc<Self>,

@@ -165,6 +165,17 @@ impl Link {
         self.log_in_number.store(log_in, Ordering::Release);
     }
 
+    /// Records that the HSM has logged the connection out.
+    pub(crate) fn clear_login(&self) {
+        *lock(&self.renew) = None;
+        self.log_in_number.store(0, Ordering::Release);
+    }
+
+    /// Whether the connection is open, and the socket has accepted all that was written.
+    pub(crate) fn has_sent_all(&self) -> bool {
+        self.is_open() && !self.unwritten.load(Ordering::Acquire)
+    }
+
     /// Whether the login needs renewal.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         lock(&self.renew).is_some_and(|renew| now >= renew)

@@ -233,6 +233,7 @@ impl Said {
                     role: Role::CryptoUser.number(),
                     // So the client renews it after one second.
                     seconds: 2,
+                    may_suspend: false,
                 })
             }
             _ => Answer::Done(Empty {}),

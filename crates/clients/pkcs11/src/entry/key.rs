@@ -70,13 +70,13 @@ pub(crate) unsafe extern "C" fn C_WrapKey(
     wrapped: ck::CK_BYTE_PTR,
     wrapped_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter_session(session, |token, _| {
+    enter_session(session, |token, session| {
         // SAFETY: the caller's contract.
         let (chosen, output) = unsafe {
             let chosen = mechanism::read(token, mechanism, Functions::WRAP)?;
             (chosen, Output::new(wrapped, wrapped_length)?)
         };
-        key::wrap(token, chosen, wrapping_key, key, &output)
+        key::wrap(token, session, chosen, (wrapping_key, key), &output)
     })
 }
 

@@ -1,12 +1,17 @@
 //! Keys: generated, wrapped, unwrapped, derived, encapsulated (PKCS#11 3.2 §5.18).
 
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
 use casemate_sdk::{AttributeType, Attributes, Buffer, Object};
 use cryptoki_sys as ck;
 
-use super::object::{adopt, check_writes};
+use super::object::{adopt, cache_key_info, check_writes};
 use crate::abi::{Capacity, Output};
 use crate::code::{Code, Result};
 use crate::mechanism::Chosen;
+use crate::objects::Objects;
+use crate::operations::{KeptWrap, WrapRequest};
 use crate::profile;
 use crate::sessions::Session;
 use crate::token::Token;
@@ -50,18 +55,33 @@ pub(crate) fn generate_pair(
 ) -> Result<(ck::CK_OBJECT_HANDLE, ck::CK_OBJECT_HANDLE)> {
     check_writes(session, &public)?;
     check_writes(session, &private)?;
-    let pair = token.client.generate_key_pair_with(chosen, public, private)?;
-    Ok((adopt(token, session, pair.public)?, adopt(token, session, pair.private)?))
+    let ticket = token.prefetch.ticket(Instant::now());
+    let (public, private) =
+        token.client.generate_key_pair_with_attributes(chosen, public, private)?;
+
+    let public = (adopt(token, session, public.object.clone())?, public);
+    let private = (adopt(token, session, private.object.clone())?, private);
+    let handles = (public.0, private.0);
+
+    // A session key has its attributes in its handle.
+    let mut stored = vec![public, private];
+    stored.retain(|(handle, _)| !Objects::is_session_object(*handle));
+    cache_key_info(token, &stored);
+    token.prefetch.keep_new(ticket, stored);
+    Ok(handles)
 }
 
-/// `C_WrapKey`. Only the HSM knows the length of the result, so a length query wraps too.
+/// `C_WrapKey`. Only the HSM knows the length of the result, so a length query wraps, and the session keeps the result
+/// for the call that follows.
 pub(crate) fn wrap(
     token: &Token,
+    session: &Session,
     mut chosen: Chosen,
-    wrapping: ck::CK_OBJECT_HANDLE,
-    key: ck::CK_OBJECT_HANDLE,
+    handles: (ck::CK_OBJECT_HANDLE, ck::CK_OBJECT_HANDLE),
     output: &Output,
 ) -> Result<()> {
+    let (wrapping, key) = handles;
+    let kept = session.active().wrapped.take();
     let (wrapping, _) = token.key(wrapping).map_err(|code| {
         code.instead_of(Code::KEY_HANDLE_INVALID, ck::CKR_WRAPPING_KEY_HANDLE_INVALID)
     })?;
@@ -76,10 +96,27 @@ pub(crate) fn wrap(
         }
     }
 
-    let wrapped = token.client.wrap_key(&wrapping, chosen, &key)?;
-    if output.check_capacity(wrapped.data.len())? == Capacity::Queried {
-        return Ok(());
+    let request = WrapRequest {
+        mechanism: chosen.into(),
+        handles,
+        login_generation: token.client.login_generation(),
+        writes: token.writes.load(Ordering::Acquire),
+    };
+    let sent = Instant::now();
+    let kept = if let Some(kept) = kept.filter(|kept| kept.answers(&request, sent)) {
+        kept
+    } else {
+        let result = token.client.wrap_key(&wrapping, request.mechanism.clone(), &key)?;
+        KeptWrap { request, sent, result }
+    };
+
+    let capacity = output.check_capacity(kept.result.data.len());
+    if capacity != Ok(Capacity::Fits) {
+        session.active().wrapped = Some(kept);
+        return capacity.map(drop);
     }
+
+    let wrapped = kept.result;
     if let Some(buffer) = requested_iv {
         token.ivs.deliver(buffer, wrapped.iv.as_deref())?;
     }

@@ -1,5 +1,6 @@
 //! Object management (PKCS#11 3.2 §5.7).
 
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use casemate_sdk::{AttributeType, Attributes, Error, Found, KeyType, Object, Search};
@@ -84,6 +85,7 @@ fn write(
     change: impl FnOnce() -> casemate_sdk::Result<()>,
 ) -> Result<()> {
     let result = change();
+    token.writes.fetch_add(1, Ordering::AcqRel);
     if !Objects::is_session_object(handle) {
         token.prefetch.note_write(handle);
     }
@@ -206,12 +208,28 @@ pub(crate) fn begin_find(token: &Token, session: &Session, filter: Attributes) -
     let search = Search::new(filter.clone()).own_first();
     let search = if prefetches {
         search.with_public_attributes(&token.prefetch.unknown_numbers())
+    } else if names_objects(&filter) {
+        search.with_key_info()
     } else {
         without_prefetch(search, key_types)
     };
     let (id, found) = (token.prefetch.begin_search(), found.into());
     active.find = Some(Finding { id, search, filter, prefetches, fetched: 0, key_types, found });
     Ok(())
+}
+
+/// Whether a search is for few objects, which the program will probably use.
+fn names_objects(filter: &Attributes) -> bool {
+    [AttributeType::Label, AttributeType::Id].into_iter().any(|it| filter.bytes(it).is_some())
+}
+
+/// Spares the first use of a key its request for the key's properties.
+pub(super) fn cache_key_info(token: &Token, page: &[(ck::CK_OBJECT_HANDLE, Found)]) {
+    for (handle, found) in page {
+        if let Some(info) = found.key_info() {
+            token.objects.cache(*handle, info);
+        }
+    }
 }
 
 /// Asks only for the attribute that [`has_key_type`] needs.
@@ -261,6 +279,7 @@ fn fetch(token: &Token, finding: &mut Finding, most: usize) -> Result<usize> {
         let page = with_handles(token, matching);
         found.extend(page.iter().map(|(handle, _)| *handle));
 
+        cache_key_info(token, &page);
         token.prefetch.list(*id, filter, &page);
         if std::mem::take(prefetches) {
             token.prefetch.keep_first_page(*id, ticket, page, is_whole);

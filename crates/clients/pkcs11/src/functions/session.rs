@@ -35,7 +35,7 @@ pub(crate) fn close_all(token: &Token) -> Result<()> {
 
 /// Logs out, unless another thread already has.
 fn log_out_if_logged_in(token: &Token) -> Result<()> {
-    match token.log_out() {
+    match token.log_out_implicitly() {
         Err(Code::USER_NOT_LOGGED_IN) => Ok(()),
         outcome => outcome,
     }
@@ -121,7 +121,7 @@ pub(crate) fn set_pin(token: &Token, session: &Session, old: &[u8], new: &[u8]) 
             let client = Client::new(token.client.config().clone());
             client.login(&old)?;
             let changed = change_password(&client, &old, new);
-            end_log_in(&client);
+            end_log_in(&client, Client::logout);
             changed
         }
     }

@@ -130,12 +130,9 @@ impl Prefetch {
     /// Notes that a search with `filter` has returned this page.
     pub(crate) fn list(&self, search: SearchId, filter: &Attributes, page: &[(Handle, Found)]) {
         let Some(mut state) = self.state().filter(|_| !page.is_empty()) else { return };
-        if state.listed.len().saturating_add(page.len()) > LISTED_MAX {
-            state.listed.clear();
-        }
+        state.note_listed(search, page);
 
         for &(handle, _) in page {
-            state.listed.insert(handle, Listed { search, may_fetch: true });
             // An object that was found by its new label must not report the old one.
             if state.fetched.get(&handle).is_some_and(|it| contradicts(&it.found, filter.iter())) {
                 state.fetched.remove(&handle);
@@ -179,6 +176,14 @@ impl Prefetch {
         if let Some(mut state) = self.state() {
             state.keep(ticket, page);
         }
+    }
+
+    /// Keeps the attributes of new objects. If those are missing or have expired, the first read fetches them all.
+    pub(crate) fn keep_new(&self, ticket: Ticket, mut page: Page) {
+        let Some(mut state) = self.state() else { return };
+        state.note_listed(SearchId::default(), &page);
+        page.retain(|(_, found)| found.attributes.number(AttributeType::Class).is_some());
+        state.keep(ticket, page);
     }
 
     /// `None` if the HSM must be asked.
@@ -263,6 +268,14 @@ impl Prefetch {
 impl State {
     fn ticket(&self, now: Instant) -> Ticket {
         Ticket { changes: self.changes, issued: now, generation: self.generation }
+    }
+
+    fn note_listed(&mut self, search: SearchId, page: &[(Handle, Found)]) {
+        if self.listed.len().saturating_add(page.len()) > LISTED_MAX {
+            self.listed.clear();
+        }
+        let listed = page.iter().map(|(handle, _)| (*handle, Listed { search, may_fetch: true }));
+        self.listed.extend(listed);
     }
 
     /// Changes a search's sweep, and forgets the oldest searches if there are too many results.

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use casemate_protocol::messages::{Answer, Ask, GenerateKey, GenerateKeyPair};
+use casemate_protocol::messages::{Answer, Ask, GenerateKey, GenerateKeyPair, MadePair};
 
 use super::defaults::Origin::Generated;
 use super::new_object;
 use crate::{
-    AttributeType, Attributes, Client, Curve, Error, KeyPair, KeyType, Mechanism, MechanismType,
-    MlDsaParameterSet, MlKemParameterSet, Object, ObjectClass, PrivateKey, Profile, PublicKey,
-    Result, SecretKey, cloudhsm,
+    AttributeType, Attributes, Client, Curve, Error, Found, KeyPair, KeyType, Mechanism,
+    MechanismType, MlDsaParameterSet, MlKemParameterSet, Object, ObjectClass, PrivateKey, Profile,
+    PublicKey, Result, SecretKey, cloudhsm,
 };
 
 /// The type and size of a symmetric key.
@@ -115,7 +115,7 @@ impl Client {
             KeyPairSpec::MlDsa(set) => public.with_number(AttributeType::ParameterSet, set as u64),
             KeyPairSpec::MlKem(set) => public.with_number(AttributeType::ParameterSet, set as u64),
         };
-        self.request_key_pair(mechanism.into(), public, private, deadline)
+        key_pair(self.request_key_pair(mechanism.into(), public, private, deadline)?)
     }
 
     /// Generates a key pair whose size is in `public`, like `C_GenerateKeyPair`.
@@ -128,7 +128,27 @@ impl Client {
         public: Attributes,
         private: Attributes,
     ) -> Result<KeyPair> {
-        self.request_key_pair(mechanism.into(), public, private, self.config().deadline)
+        key_pair(self.request_key_pair(
+            mechanism.into(),
+            public,
+            private,
+            self.config().deadline,
+        )?)
+    }
+
+    /// Like [`Self::generate_key_pair_with`], but returns the public and the private key with their public attributes.
+    ///
+    /// # Errors
+    /// If the HSM rejects the mechanism or an attribute.
+    pub fn generate_key_pair_with_attributes(
+        &self,
+        mechanism: impl Into<Mechanism>,
+        public: Attributes,
+        private: Attributes,
+    ) -> Result<(Found, Found)> {
+        let pair =
+            self.request_key_pair(mechanism.into(), public, private, self.config().deadline)?;
+        Ok((Found::of_new_key(pair.public)?, Found::of_new_key(pair.private)?))
     }
 
     fn request_key_pair(
@@ -137,7 +157,7 @@ impl Client {
         public: Attributes,
         mut private: Attributes,
         deadline: Duration,
-    ) -> Result<KeyPair> {
+    ) -> Result<MadePair> {
         // AWS generates Ed25519 keys with the mechanism of the Weierstrass curves.
         if self.profile() == Profile::CloudHsm
             && mechanism.kind() == MechanismType::EcKeyPairGen
@@ -153,11 +173,15 @@ impl Client {
         };
         let answer = self.transport.call_within(Ask::GenerateKeyPair(request), deadline)?;
         let Answer::PairMade(pair) = answer else { return Err(Error::UnexpectedReply) };
-        Ok(KeyPair {
-            public: PublicKey::from_object(Object::from_wire(pair.public)?),
-            private: PrivateKey::from_object(Object::from_wire(pair.private)?),
-        })
+        Ok(pair)
     }
+}
+
+fn key_pair(pair: MadePair) -> Result<KeyPair> {
+    Ok(KeyPair {
+        public: PublicKey::from_object(Object::from_wire(pair.public)?),
+        private: PrivateKey::from_object(Object::from_wire(pair.private)?),
+    })
 }
 
 const fn generator(curve: Curve) -> MechanismType {

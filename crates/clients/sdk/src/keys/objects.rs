@@ -133,12 +133,13 @@ impl Client {
         Ok(copy)
     }
 
-    /// Destroys an object on every HSM. For a session object, dropping its handles is enough.
+    /// Destroys an object on every HSM. For a session object, dropping its handles is enough, unless a copy may have
+    /// been stolen: this call makes its handles fail at once, and a stolen copy within a second.
     ///
     /// # Errors
     /// [`Refusal::ObjectNotFound`], or [`Refusal::ActionProhibited`] if it is not destroyable.
     pub fn destroy(&self, object: &Object) -> Result<()> {
-        self.call(Ask::DestroyObject(object.to_wire())).map(drop)
+        Ok(self.transport.destroy(object.to_wire())?)
     }
 
     /// Returns the stored size of an object in bytes.

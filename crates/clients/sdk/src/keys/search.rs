@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use casemate_protocol::limits::FIND_PAGE_MAX;
-use casemate_protocol::messages::{Answer, Ask, FindObjects};
+use casemate_protocol::messages::{Answer, Ask, FindObjects, MadeObject};
 
 use super::search_order::{Passes, Relation};
 use crate::{
-    ATTRIBUTES, AttributeType, Attributes, Buffer, Client, Error, Object, ObjectClass, PrivateKey,
-    PublicKey, Refusal, Result, Role, SecretKey,
+    ATTRIBUTES, AttributeType, Attributes, Buffer, Client, Error, KeyInfo, Object, ObjectClass,
+    PrivateKey, PublicKey, Refusal, Result, Role, SecretKey,
 };
 
 /// A paged search of token objects, by default in the order of their references.
@@ -73,6 +73,23 @@ impl Found {
         numbers.iter().map(|&number| self.attribute_value(class, number)).collect()
     }
 
+    /// What [`Client::key_info`] would have returned at the time of the search, if this is a key and the search has
+    /// [asked](Search::with_key_info) for that.
+    #[must_use]
+    pub fn key_info(&self) -> Option<KeyInfo> {
+        let is_requested = |it: &AttributeType| self.requested.contains(&it.number());
+        KeyInfo::of(&self.attributes)
+            .filter(|_| KeyInfo::attribute_types().iter().all(is_requested))
+    }
+
+    /// Describes a new key by the attributes in the HSM's reply. An HSM of release 0.10 sends none for a token key.
+    pub(super) fn of_new_key(made: Option<MadeObject>) -> Result<Self> {
+        let attributes = made.as_ref().and_then(|made| made.attributes.clone());
+        let requested = if attributes.is_some() { public_numbers(&[]) } else { Arc::default() };
+        let attributes = Attributes(attributes.unwrap_or_default());
+        Ok(Self { object: Object::from_wire(made)?, attributes, owner: String::new(), requested })
+    }
+
     fn attribute_value(&self, class: ObjectClass, number: u64) -> Option<Result<Buffer, Refusal>> {
         if let Some((_, value)) = self.attributes.iter().find(|entry| entry.0 == number) {
             return Some(Ok(value.to_vec().into()));
@@ -121,6 +138,12 @@ impl Search {
     #[must_use]
     pub fn with_attributes(self, wanted: &[AttributeType]) -> Self {
         Self { wanted: wanted.iter().map(|attribute| attribute.number()).collect(), ..self }
+    }
+
+    /// Also returns the attributes for [`Found::key_info`].
+    #[must_use]
+    pub fn with_key_info(self) -> Self {
+        self.with_attributes(&KeyInfo::attribute_types())
     }
 
     /// Also returns every attribute that holds no secret, for [`Found::attribute_values`]. `unknown`

@@ -8,7 +8,7 @@ use super::parameters::{Oaep, Parameters};
 use crate::{Hash, MechanismType};
 
 /// An algorithm with its parameters. A [`MechanismType`] that takes none can be passed instead.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub struct Mechanism {
     kind: MechanismType,
     pub(crate) parameter: Option<Parameter>,

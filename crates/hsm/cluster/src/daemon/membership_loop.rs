@@ -164,6 +164,7 @@ impl Loop {
         }
         if let Some(now) = now {
             report_usage(reader, cluster, now, ReportScope::Due);
+            commit_revocations(reader, cluster, now);
         }
 
         if let Some(fault) = host.fenced() {
@@ -259,9 +260,22 @@ impl Every {
 
 /// Proposes the selected key usage counters, if there are any.
 pub fn report_usage(reader: &Reader, cluster: &Cluster, now: Time, which: ReportScope) {
-    let Some(Proposal { entry, finish, .. }) = reader.report_usage(now, which) else { return };
+    if let Some(proposal) = reader.report_usage(now, which) {
+        propose_and_finish(cluster, proposal);
+    }
+}
+
+/// Proposes the deferred revocations of session objects and logins that are due.
+pub fn commit_revocations(reader: &Reader, cluster: &Cluster, now: Time) {
+    for proposal in reader.propose_revocations(now) {
+        propose_and_finish(cluster, proposal);
+    }
+}
+
+/// Proposes a command that no client waits for, and tells the module the result.
+fn propose_and_finish(cluster: &Cluster, Proposal { entry, finish, .. }: Proposal) {
     let done = move |committed: Result<Committed, _>| {
-        // After any failure, the next report repeats these counts.
+        // After any failure, the module proposes the same content again.
         let applied = committed.as_ref().map_err(|_cause| Error::NoMajority(0));
         drop(finish(applied.map(|committed| committed.reply.as_slice())));
     };

@@ -21,7 +21,7 @@ mod witness_peers;
 pub use discovery::Discovery;
 pub use fencing::{FenceReason, FencingReports};
 pub use hsm_peers::{HsmPeers, replaces_stored_members};
-pub use membership_loop::{Exit, Host, follow, follow_blocking, report_usage};
+pub use membership_loop::{Exit, Host, commit_revocations, follow, follow_blocking, report_usage};
 pub use peers::{Identity, Peers, Refusal, discover_members, send_keepalives};
 pub use replies::{BUSY, contact, wire_error, withhold_without_contact};
 pub use target_membership::raft_member;

@@ -146,6 +146,8 @@ pub(super) fn describe(change: &Change, state: &State) -> Option<(Operation, Str
         Change::AuditExported(_) => return None,
         // The rejected change was never applied.
         Change::Refused(_) => return None,
+        // Session objects are not audited.
+        Change::Discarded(_) => return None,
         // Key use has a log of its own.
         Change::UsageCounters(_) => return None,
         Change::Member(change) => match change {

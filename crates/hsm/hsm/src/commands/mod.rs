@@ -10,6 +10,7 @@ pub(crate) mod author;
 pub(crate) mod authorization;
 pub(crate) mod certificate;
 pub(crate) mod custody;
+pub(crate) mod discarded_objects;
 pub(crate) mod feature_level;
 pub(crate) mod join_request;
 pub(crate) mod lifecycle;
@@ -39,6 +40,7 @@ use prost::Message as _;
 
 use self::author::Author;
 use self::custody::CustodyChange;
+use self::discarded_objects::DiscardedObjects;
 use self::lifecycle::LifecycleChange;
 use self::masking::MaskingChange;
 use self::members::MemberChange;
@@ -94,6 +96,8 @@ pub(crate) enum Change {
         until: Time,
     },
     Objects(ObjectCommand),
+    /// Revokes the session objects that the proposer's clients have destroyed.
+    Discarded(DiscardedObjects),
     Member(MemberChange),
     Masking(MaskingChange),
     /// The policy for client certificates.
@@ -237,6 +241,8 @@ impl Change {
             Self::Lifecycle(change) => matches!(change, LifecycleChange::Settings(_)),
             // A removed HSM serves no more requests, so there is nothing to wait for.
             Self::Member(_) | Self::Masking(_) | Self::Provider(_) => false,
+            // The clients have their replies already.
+            Self::Discarded(_) => false,
             // A backup starts with a ReadIndex, so it sees the current recipients anyway.
             Self::Recipients(_) | Self::Refused(_) | Self::UsageCounters(_) => false,
         }
@@ -296,6 +302,7 @@ impl Change {
                 counters.encode(writer);
             }
             Self::Quorum(change) => change.encode(writer.u8(54)),
+            Self::Discarded(objects) => objects.encode(writer.u8(55)),
             Self::Custody(change) => change.encode(writer.u8(110)),
         }
     }
@@ -329,6 +336,7 @@ impl Change {
             52 => Ok(Self::Refused(Error::from_wire(reader.u32()?, reader.u64()?, reader.u32()?))),
             53 => UsageCounters::decode(reader).map(Self::UsageCounters),
             54 => QuorumChange::decode(reader).map(Box::new).map(Self::Quorum),
+            55 => DiscardedObjects::decode(reader).map(Self::Discarded),
             110 => CustodyChange::decode(reader).map(Box::new).map(Self::Custody),
             100 => Write::decode(reader.bytes()?)
                 .ok()

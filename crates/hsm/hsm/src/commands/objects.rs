@@ -133,12 +133,7 @@ impl ObjectCommand {
                     return Err(Error::RoleRefused);
                 }
 
-                let until = state.time.after_ms(limits::REVOCATION_MS);
-                let is_first = !state.objects.session_floors.has(log_in);
-                state.objects.session_floors.raise((log_in, object), floor, until);
-                if is_first {
-                    state.end_surplus_idle_log_ins();
-                }
+                raise_session_floor(state, (log_in, object), floor);
                 Ok(Answer::Done(Empty {}))
             }
             Self::KeepSessionFloors => {
@@ -148,6 +143,20 @@ impl ObjectCommand {
                 Ok(Answer::Done(Empty {}))
             }
         }
+    }
+}
+
+/// Invalidates the generations of a session object below `floor`.
+pub(super) fn raise_session_floor(
+    state: &mut State,
+    (log_in, object): (LogInId, ObjectId),
+    floor: Generation,
+) {
+    let until = state.time.after_ms(limits::REVOCATION_MS);
+    let is_first = !state.objects.session_floors.has(log_in);
+    state.objects.session_floors.raise((log_in, object), floor, until);
+    if is_first {
+        state.end_surplus_idle_log_ins();
     }
 }
 

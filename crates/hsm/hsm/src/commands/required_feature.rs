@@ -42,6 +42,7 @@ fn needed_by(change: &Change) -> Option<Feature> {
         Change::AuditExported(_) => Some(Feature::AuditRetention),
         Change::Refused(_) => Some(Feature::ReplicatedRejections),
         Change::UsageCounters(_) => Some(Feature::UsageCounters),
+        Change::Discarded(_) => Some(Feature::DeferredRevocations),
         Change::Quorum(change) => Some(change.feature()),
         Change::User(UserChange::LoginFailed { .. } | UserChange::LoginSucceeded { .. }) => {
             Some(Feature::Guesses)

@@ -31,8 +31,8 @@ use crate::handlers::key_use::PendingKeyUse;
 use crate::handlers::login::{log_out, password, ticket};
 use crate::handlers::operations::disclosure::reveals_base_key;
 use crate::handlers::{
-    audit, certificate, custody, feature_level, key_attestation, lifecycle, masking, members, mtls,
-    plaintext_keys, quorum, replica, restriction, settings, status, users,
+    audit, certificate, custody, deferred_revocations, feature_level, key_attestation, lifecycle,
+    masking, members, mtls, plaintext_keys, quorum, replica, restriction, settings, status, users,
 };
 use crate::limits;
 use crate::permissions::{Action, Asker, action_of, permits};
@@ -245,6 +245,8 @@ impl Reader {
             }
             Ask::UseTicket(request) => Ok(ticket::handle(context, caller, &request)),
             Ask::LogOut(_) => log_out(context),
+            Ask::SuspendLogIn(_) => deferred_revocations::suspend(context),
+            Ask::DiscardObject(reference) => deferred_revocations::discard(context, &reference),
             Ask::ConfirmPassword(password) => {
                 password::confirm(context, &password, || Outcome::answer(Answer::Done(Empty {})))
             }

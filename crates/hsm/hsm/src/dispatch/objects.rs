@@ -40,10 +40,11 @@ pub(super) fn may_create(ask: &Ask) -> bool {
         )
 }
 
-/// Adds the fingerprints of new token objects to the reply. `apply` cannot add them, because its
-/// replies are part of the replicated state, which must be the same on older HSMs.
+/// Adds the fingerprints of new token objects to the reply, and a key pair's attributes, which most programs read next.
+/// `apply` cannot add them, because its replies are part of the replicated state, which must be the same on older HSMs.
 pub(super) fn with_fingerprints(reader: Reader, outcome: Outcome) -> Outcome {
     outcome.amended(move |reply| {
+        let is_pair = matches!(reply.answer, Some(Answer::PairMade(_)));
         let made = match &mut reply.answer {
             Some(Answer::Made(made)) => [Some(made), None],
             Some(Answer::PairMade(pair)) => [pair.public.as_mut(), pair.private.as_mut()],
@@ -53,7 +54,11 @@ pub(super) fn with_fingerprints(reader: Reader, outcome: Outcome) -> Outcome {
         let published = reader.shared().state.load();
         for made in made.into_iter().flatten() {
             let number = ObjectNumber(made.object.as_ref().map_or(0, |it| it.number));
-            made.fingerprint = published.state.objects.get(number).map_or(0, |it| it.fingerprint());
+            let Some(object) = published.state.objects.get(number) else { continue };
+            made.fingerprint = object.fingerprint();
+            if is_pair {
+                made.attributes = Some(object.header().all_visible(number));
+            }
         }
     })
 }

@@ -8,6 +8,7 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod certificate;
 pub(crate) mod custody;
+pub(crate) mod deferred_revocations;
 pub(crate) mod feature_level;
 pub(crate) mod key_attestation;
 pub(crate) mod key_use;

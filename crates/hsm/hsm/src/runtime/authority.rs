@@ -132,7 +132,8 @@ impl Reader {
         self.own_authority(now).seal(change, &self.keyring(), Answered::new)
     }
 
-    fn own_authority(&self, now: Time) -> Authority {
+    /// Returns the authority for an internal command.
+    pub(crate) fn own_authority(&self, now: Time) -> Authority {
         let now = now.max(self.state().time);
         Authority { reader: self.clone(), author: None, request: None, now }
     }

@@ -17,6 +17,7 @@ pub(crate) mod key_use_counts;
 pub(crate) mod login_attempts;
 pub(crate) mod outcome;
 pub(crate) mod pending_hsms;
+pub(crate) mod pending_revocations;
 pub(crate) mod reader;
 pub(crate) mod recent_logins;
 pub(crate) mod self_tests;

@@ -13,6 +13,7 @@ use super::identity::ThisHsm;
 use super::key_use_counts::KeyUseCounts;
 use super::login_attempts::Attempts;
 use super::pending_hsms::Pending;
+use super::pending_revocations::{PendingLogouts, PendingObjects};
 use super::recent_logins::RecentLogins;
 use super::self_tests::SelfTests;
 use super::state_hash::StateHashCache;
@@ -38,6 +39,8 @@ pub(crate) struct Shared {
     pub(crate) entropy: Box<dyn Entropy>,
     pub(crate) attempts: Attempts,
     pub(crate) recent_logins: RecentLogins,
+    pub(crate) discarded_objects: PendingObjects,
+    pub(crate) suspended_log_ins: PendingLogouts,
     pub(crate) joining: Pending,
     pub(crate) open_keys: OpenKeys,
     pub(crate) last_hash: StateHashCache,
@@ -87,6 +90,8 @@ impl Shared {
             entropy,
             attempts: Attempts::default(),
             recent_logins: RecentLogins::default(),
+            discarded_objects: PendingObjects::default(),
+            suspended_log_ins: PendingLogouts::default(),
             joining: Pending::default(),
             open_keys: OpenKeys::default(),
             last_hash: StateHashCache::default(),

@@ -116,6 +116,9 @@ pub(crate) enum Feature {
     NoZeroIv,
     /// A ticket records its password's verifier ([`crate::handlers::login::former_password`]).
     TicketVerifiers,
+    /// An HSM revokes session objects and suspended logins after it has replied
+    /// ([`crate::handlers::deferred_revocations`]).
+    DeferredRevocations,
 }
 
 impl Feature {
@@ -153,7 +156,7 @@ impl Feature {
             Self::ApprovedDigestsOnly => 6,
             Self::FipsAllowList | Self::DatesForReference | Self::BrainpoolCurves => 7,
             Self::PrivateData | Self::EcdhLastBytes | Self::NoZeroIv => 8,
-            Self::TicketVerifiers => 8,
+            Self::TicketVerifiers | Self::DeferredRevocations => 8,
         }
     }
 }

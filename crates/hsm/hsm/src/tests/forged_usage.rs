@@ -2,11 +2,13 @@
 //! exhaust memory.
 
 use casemate_protocol::Error;
+use casemate_protocol::identity::{LogInId, ObjectId};
 use casemate_protocol::messages::{AuditEntry, AuditOperation};
 use prost::Message as _;
 
 use super::{ALICE, Bench, author, command};
 use crate::commands::Change;
+use crate::commands::discarded_objects::DiscardedObjects;
 use crate::commands::usage::UsageCounters;
 use crate::limits;
 
@@ -39,4 +41,22 @@ fn usage_report_adds_only_key_uses_under_the_proposers_id() {
     let (_, first) = log.entries_after(0).next().unwrap();
     let first = AuditEntry::decode(first).unwrap();
     assert_eq!(first.hsm, [1; 10], "the entry names its proposer");
+}
+
+#[test]
+fn a_batch_of_discarded_objects_has_no_author_and_a_bounded_size() {
+    let mut bench = Bench::new();
+    let object = (LogInId::from_bytes([1; 16]), ObjectId::from_bytes([2; 16]));
+    let batch = |count| Change::Discarded(DiscardedObjects(vec![object; count]));
+    let most = limits::DISCARDED_OBJECTS_AT_ONCE;
+
+    for refused in [command(Some(author(ALICE)), batch(1)), command(None, batch(most + 1))] {
+        let refused = bench.seal(&refused);
+        assert_eq!(bench.apply(&refused), Err(Error::Internal));
+    }
+    assert!(!bench.applier.state.has_revoked(object));
+
+    let accepted = bench.seal(&command(None, batch(most)));
+    bench.apply(&accepted).unwrap();
+    assert!(bench.applier.state.has_revoked(object));
 }

@@ -4,9 +4,10 @@
 use casemate_protocol::canonical::Writer;
 use casemate_protocol::identity::ObjectNumber;
 use casemate_protocol::messages::{
-    Answer, Ask, Attributes, ChangePassword, ChangeSettings, Empty, GenerateKey, GenerateKeyPair,
-    GetAttributes, JoinPolicy, Joining, LogIn, Measurements, MechanismUse, ObjectAndTemplate,
-    ObjectReference, QuorumAsk, QuorumRequest, Register, Registers, RemoveHsm, ShareObject, Status,
+    Answer, Ask, Attributes, ChangePassword, ChangeSettings, Empty, FollowUp, GenerateKey,
+    GenerateKeyPair, GetAttributes, JoinPolicy, Joining, LogIn, Measurements, MechanismUse,
+    ObjectAndTemplate, ObjectReference, QuorumAsk, QuorumRequest, Register, Registers, RemoveHsm,
+    ShareObject, Status,
 };
 use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Role, Template};
 
@@ -81,6 +82,28 @@ fn triple_des_keys_need_level_2() {
     expect_error(user.ask(&mut hsm, generate.clone()), Error::FeatureLevel);
     expect_done(raise(&mut hsm));
     assert!(matches!(user.ask(&mut hsm, generate), Answer::Made(_)));
+}
+
+#[test]
+fn deferred_revocations_need_level_8() {
+    let mut hsm = Hsm::active();
+    hsm.applier.state.level = 7;
+    hsm.applier.publish();
+    let mut user = hsm.connect();
+    let logged_in = user.log_in(&mut hsm, "app", Role::CryptoUser);
+    assert!(matches!(logged_in, Answer::LoggedIn(it) if !it.may_suspend));
+
+    let template = Template::default()
+        .with(Attribute::flag(AttributeType::Sensitive, true))
+        .with(Attribute::number(AttributeType::ValueLen, 32));
+    let mechanism = MechanismUse { mechanism: Mechanism::AesKeyGen.number(), parameter: None };
+    let generate = GenerateKey { mechanism: Some(mechanism), template: Some(template) };
+    let Answer::Made(made) = user.ask(&mut hsm, Ask::GenerateKey(generate)) else { panic!() };
+
+    let discarded = user.ask(&mut hsm, Ask::DiscardObject(made.object.unwrap()));
+    assert!(discarded == Answer::Number(FollowUp::Write as u64));
+    assert!(matches!(user.begin(&hsm, Ask::SuspendLogIn(Empty {})), Begun::Proposed(_)));
+    assert!(hsm.reader.has_committed_revocations());
 }
 
 #[test]

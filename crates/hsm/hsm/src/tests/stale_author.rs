@@ -78,8 +78,8 @@ fn covered_by(change: &Change) -> &'static [Kind] {
         | Change::Zeroize
         | Change::Replica(_)
         | Change::Lifecycle(LifecycleChange::Settings(_) | LifecycleChange::Raise { .. }) => &[],
-        // It has no author.
-        Change::Member(MemberChange::Update(_)) => &[],
+        // These have no author.
+        Change::Member(MemberChange::Update(_)) | Change::Discarded(_) => &[],
         Change::Member(MemberChange::Remove(_)) => &[Kind::RemoveHsm],
         // See `removed_hsm.rs`, `late_attempt.rs` and `forged_usage.rs`.
         Change::Masking(_) | Change::Refused(_) | Change::UsageCounters(_) => &[],

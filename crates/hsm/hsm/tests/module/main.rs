@@ -6,6 +6,7 @@ mod backup;
 mod backup_chain;
 mod contact;
 mod custody;
+mod deferred_revocations;
 mod envelope;
 mod former_passwords;
 mod joining;

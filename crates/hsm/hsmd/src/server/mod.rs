@@ -342,6 +342,6 @@ impl Running {
             }
         }
         let Shared { reader, cluster, clock, .. } = &*self.shared;
-        usage_counters::report_last(reader, cluster, clock.now());
+        usage_counters::commit(reader, cluster, clock.now());
     }
 }

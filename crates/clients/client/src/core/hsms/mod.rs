@@ -316,6 +316,16 @@ impl Hsms {
         self.choose(in_turn, excluded | !(near | in_turn.map_or(0, bit)), false, now)
     }
 
+    /// Returns another HSM that should survive a failure of `first`: a distant one if possible, because that is in another
+    /// zone.
+    #[must_use]
+    pub fn choose_second(&self, first: usize) -> Option<usize> {
+        let ready = self.ready.load(Relaxed);
+        let others = ready & !bit(first);
+        let distant = others & !self.latencies.near(ready);
+        member_at(if distant == 0 { others } else { distant }, self.spread.into())
+    }
+
     /// Like [`Self::choose`], for a read that uses no key: it leaves the thread's `last` HSM if that is distant.
     pub(super) fn choose_for_read(
         &self,

@@ -130,6 +130,7 @@ pub(super) fn rule(change: &Change, author: Option<&Author>, state: &State) -> O
         | Change::AuditExported(_)
         | Change::Refused(_)
         | Change::UsageCounters(_)
+        | Change::Discarded(_)
         | Change::Provider(_) => None,
     }
 }

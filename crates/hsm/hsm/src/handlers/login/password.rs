@@ -3,7 +3,7 @@
 //! An unknown user costs and looks the same as a wrong password: a decoy salt is derived from the name under a cluster
 //! key, so the same name always behaves the same. A login itself is not replicated, because its
 //! ticket carries it. The attempt is replicated, and the log decides whether the attempt came too
-//! early.
+//! early. Only a login that resumes a suspended one needs no write ([`crate::handlers::deferred_revocations`]).
 
 use std::sync::Arc;
 
@@ -81,6 +81,10 @@ pub(crate) fn handle(
         };
 
         if let Some((user, epoch)) = attempt.recently_verified(&reader, now) {
+            if let Some(resumed) = attempt.resume(&reader, &user, epoch, now) {
+                reservation.correct();
+                return resumed;
+            }
             let granted = attempt.grant(&reader, &user, epoch, now);
             return accept(&reader, reservation, Some(&user), granted, now);
         }
@@ -332,6 +336,21 @@ impl Attempt {
         (is_own && earlier.may_continue(&reader.state())).then_some(earlier)
     }
 
+    /// Resumes the login that this client has just suspended, if it has the same user and password.
+    fn resume(&self, reader: &Reader, user: &User, epoch: Epoch, now: Time) -> Option<Outcome> {
+        second_factor::check(reader, user, self.client, self.proof.as_ref(), now).ok()?;
+
+        let state = reader.state();
+        let fits = |it: &LogIn| {
+            (it.user, it.epoch, it.certificate) == (user.id, epoch, self.certificate)
+                && it.check(&state, LoginTime::in_contact(now)).is_ok()
+        };
+        let suspended = reader.shared().suspended_log_ins.resume(self.client, now, fits)?;
+
+        let secret = Secret::from_slice(suspended.secret.expose());
+        Some(self.issue_ticket(reader, (user, epoch), (suspended.id, secret), now))
+    }
+
     fn grant(&self, reader: &Reader, user: &User, epoch: Epoch, now: Time) -> Outcome {
         if let Err(error) =
             second_factor::check(reader, user, self.client, self.proof.as_ref(), now)
@@ -339,10 +358,20 @@ impl Attempt {
             return Outcome::error(error);
         }
 
-        let (id, secret) = match self.continued(reader, user, epoch) {
+        let log_in = match self.continued(reader, user, epoch) {
             Some(earlier) => (earlier.id, earlier.secret),
             None => (LogInId::from_bytes(random_bytes(reader.entropy())), Secret::random(32)),
         };
+        self.issue_ticket(reader, (user, epoch), log_in, now)
+    }
+
+    fn issue_ticket(
+        &self,
+        reader: &Reader,
+        (user, epoch): (&User, Epoch),
+        (id, secret): (LogInId, Secret),
+        now: Time,
+    ) -> Outcome {
         let state = reader.state();
         let log_in = LogIn {
             id,
@@ -357,7 +386,7 @@ impl Attempt {
             verifier: former_password::verifier_for_ticket(&state, user, epoch, now),
         };
 
-        Outcome::Reply(ticket::grant(&reader.keyring(), log_in, user.name.as_str(), now))
+        Outcome::Reply(ticket::grant(reader, log_in, user.name.as_str(), now))
     }
 }
 

@@ -23,6 +23,7 @@ use crate::commands::Change;
 use crate::commands::author::Author;
 use crate::commands::objects::ObjectCommand;
 use crate::entropy::Time;
+use crate::handlers::deferred_revocations::may_suspend;
 use crate::limits;
 use crate::permissions::Action;
 use crate::runtime::context::{Caller, Context};
@@ -94,21 +95,22 @@ fn read(record: &[u8]) -> Result<LogIn, CanonicalError> {
 }
 
 /// Returns the client's view of a login, with a newly sealed ticket.
-fn describe(keyring: &Keyring, log_in: &LogIn, user: &str, now: Time) -> LoggedIn {
+fn describe(reader: &ModuleReader, log_in: &LogIn, user: &str, now: Time) -> LoggedIn {
     LoggedIn {
-        ticket: seal(keyring, log_in),
+        ticket: seal(&reader.keyring(), log_in),
         secret: log_in.secret.expose().to_vec(),
         log_in: log_in.id.as_bytes().to_vec(),
         user: user.to_owned(),
         role: log_in.role.number(),
         // At least a minute, so that a client does not try on every call to renew a ticket that cannot be extended.
         seconds: (log_in.expires.ms_since(now) / 1_000).max(60),
+        may_suspend: may_suspend(&reader.state(), log_in),
     }
 }
 
 /// Builds the reply that logs a connection in.
-pub(crate) fn grant(keyring: &Keyring, log_in: LogIn, user: &str, now: Time) -> Answered {
-    let reply = Reply::new(Answer::LoggedIn(describe(keyring, &log_in, user, now)));
+pub(crate) fn grant(reader: &ModuleReader, log_in: LogIn, user: &str, now: Time) -> Answered {
+    let reply = Reply::new(Answer::LoggedIn(describe(reader, &log_in, user, now)));
     Answered { caller: CallerChange::LoggedIn(Arc::new(log_in)), ..Answered::new(reply) }
 }
 
@@ -129,7 +131,7 @@ pub(crate) fn keep(
         let secret = Secret::from_slice(log_in.secret.expose());
         let verifier = verifier_for_ticket(&state, user, user.epoch, now);
         let kept = LogIn { epoch: user.epoch, secret, verifier, ..*log_in };
-        answer.log_in = Some(describe(&reader.keyring(), &kept, user.name.as_str(), now));
+        answer.log_in = Some(describe(reader, &kept, user.name.as_str(), now));
         answered.caller = CallerChange::LoggedIn(Arc::new(kept));
     }
     answered
@@ -202,17 +204,18 @@ fn renew(
     if isolated || !reader.state().objects.session_floors.has(log_in.id) {
         let expires = if isolated { log_in.expires } else { expires };
         let renewed = LogIn { expires, ..log_in };
-        return Outcome::Reply(grant(&reader.keyring(), renewed, &name, now));
+        return Outcome::Reply(grant(reader, renewed, &name, now));
     }
 
     let author =
         Author { user: log_in.user, role: log_in.role, epoch: log_in.epoch, log_in: log_in.id };
     let keep = Change::Objects(ObjectCommand::KeepSessionFloors);
-    let keyring = reader.keyring();
-    reader.authority(author, now).propose_with(Action::ManageObjects, keep, move |reply| {
+    let authority = reader.authority(author, now);
+    let reader = reader.clone();
+    authority.propose_with(Action::ManageObjects, keep, move |reply| {
         let kept = matches!(reply.answer, Some(Answer::Done(_)));
         let expires = if kept { expires } else { log_in.expires };
-        grant(&keyring, LogIn { expires, ..log_in }, &name, now)
+        grant(&reader, LogIn { expires, ..log_in }, &name, now)
     })
 }
 

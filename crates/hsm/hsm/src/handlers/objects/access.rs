@@ -10,6 +10,7 @@ use casemate_protocol::identity::{Generation, ObjectNumber};
 use casemate_protocol::messages::ObjectReference;
 use casemate_protocol::{AttributeType, Error, ObjectClass, Role};
 
+use crate::commands::discarded_objects::SessionObjectId;
 use crate::commands::objects::Sealed;
 use crate::runtime::context::Context;
 use crate::sealing::keyring::Keyring;
@@ -96,21 +97,70 @@ pub(crate) fn check_pins(context: &Context<'_>) -> Result<(), Error> {
 }
 
 fn find_session(context: &Context<'_>, bytes: &[u8]) -> Result<Arc<Object>, Error> {
+    let session = own_session_object(context, bytes)?;
+    // The state is read again after the pending revocations, because one of them may just have been committed.
+    if context.reader.shared().discarded_objects.contains(session.id) {
+        return Err(Error::SessionKeyVoid);
+    }
+    session.check_floor(&context.reader.shared().state.load().state)?;
+
+    if !session.is_cached {
+        let (_, id) = session.id;
+        context.reader.open_keys().keep_session(id, Arc::clone(&session.object));
+    }
+    Ok(session.object)
+}
+
+/// A session object of the caller's login, which may have been revoked.
+pub(crate) struct SessionObject {
+    pub(crate) id: SessionObjectId,
+    pub(crate) object: Arc<Object>,
+    generation: Generation,
+    is_cached: bool,
+}
+
+impl SessionObject {
+    /// Checks that no committed write has destroyed or replaced the object.
+    pub(crate) fn check_floor(&self, state: &State) -> Result<(), Error> {
+        let (log_in, id) = self.id;
+        let floor = state.objects.session_floors.of(log_in, id);
+        if self.generation >= floor { Ok(()) } else { Err(Error::SessionKeyVoid) }
+    }
+}
+
+/// Authenticates a session object of the caller's login, without adding it to the cache.
+pub(crate) fn own_session_object(
+    context: &Context<'_>,
+    bytes: &[u8],
+) -> Result<SessionObject, Error> {
     let log_in = context.log_in.ok_or(Error::LogInRequired)?;
     let header = session_header(bytes).ok_or(Error::SessionKeyVoid)?;
-    let open_keys = context.reader.open_keys();
 
-    let object = if let Some(object) = open_keys.session(header.id, bytes) {
-        object
-    } else {
-        let object = open_session(context.keyring, log_in, bytes)?;
-        open_keys.keep_session(header.id, Arc::clone(&object));
-        object
-    };
+    let cached = context.reader.open_keys().session(header.id, bytes);
+    let is_cached = cached.is_some();
+    let object = cached.map_or_else(|| open_session(context.keyring, log_in, bytes), Ok)?;
+    if object.owner() != log_in.user || !session_is_of(&object, log_in) {
+        return Err(Error::SessionKeyVoid);
+    }
+    Ok(SessionObject {
+        id: (log_in.id, header.id),
+        object,
+        generation: header.generation,
+        is_cached,
+    })
+}
 
-    let floor = context.state.objects.session_floors.of(log_in.id, header.id);
-    let ours = object.owner() == log_in.user && session_is_of(&object, log_in);
-    if ours && header.generation >= floor { Ok(object) } else { Err(Error::SessionKeyVoid) }
+/// Like [`find`], but also finds a session object whose revocation is pending here, so that it can be committed at once.
+pub(crate) fn find_to_destroy(
+    context: &Context<'_>,
+    reference: &ObjectReference,
+) -> Result<Arc<Object>, Error> {
+    if reference.number != 0 || reference.session.is_empty() || context.is_restricted() {
+        return find(context, Some(reference), Error::ObjectNotFound);
+    }
+    let session = own_session_object(context, &reference.session)?;
+    session.check_floor(context.state)?;
+    Ok(session.object)
 }
 
 fn session_header(bytes: &[u8]) -> Option<Header> {

@@ -28,6 +28,7 @@ use prost::Message as _;
 
 use super::key_use;
 use crate::commands::Change;
+use crate::commands::discarded_objects::DESTROYED;
 use crate::commands::objects::{ObjectCommand, Sealed, complete_answer};
 use crate::limits;
 use crate::permissions::{Action, Asker, permits};
@@ -229,15 +230,17 @@ fn require_owner(context: &Context<'_>, object: &Object) -> Result<(), Error> {
     if object.owner() == log_in.user { Ok(()) } else { Err(Error::NotOwner) }
 }
 
+pub(super) fn check_destroyable(context: &Context<'_>, object: &Object) -> Result<(), Error> {
+    require_owner(context, object)?;
+    if object.has(AttributeType::Destroyable) { Ok(()) } else { Err(Error::ActionProhibited) }
+}
+
 pub(crate) fn destroy(
     context: &Context<'_>,
     reference: &ObjectReference,
 ) -> Result<Outcome, Error> {
-    let object = access::find(context, Some(reference), Error::ObjectNotFound)?;
-    require_owner(context, &object)?;
-    if !object.has(AttributeType::Destroyable) {
-        return Err(Error::ActionProhibited);
-    }
+    let object = access::find_to_destroy(context, reference)?;
+    check_destroyable(context, &object)?;
 
     let Some(log_in) = object.log_in() else {
         let change = Change::Objects(ObjectCommand::Destroy { number: object.number() });
@@ -248,8 +251,8 @@ pub(crate) fn destroy(
     if !needs_revocation(&object) || cannot_replicate {
         return Ok(Outcome::answer(Answer::Done(Empty {})));
     }
-    let floor = Generation(u64::MAX);
-    let change = ObjectCommand::SessionFloor { log_in, object: object.header().id, floor };
+    let change =
+        ObjectCommand::SessionFloor { log_in, object: object.header().id, floor: DESTROYED };
     Ok(context.propose(Action::ManageObjects, Change::Objects(change)))
 }
 
@@ -258,7 +261,7 @@ pub(crate) fn destroy(
 ///
 /// An isolated HSM cannot replicate, yet applications destroy session keys constantly. So a blob
 /// that is destroyed on an isolated HSM stays valid as long as its login.
-fn needs_revocation(object: &Object) -> bool {
+pub(super) fn needs_revocation(object: &Object) -> bool {
     object.has(AttributeType::Sensitive) || object.has(AttributeType::AlwaysAuthenticate)
 }
 
