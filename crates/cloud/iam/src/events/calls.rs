@@ -90,6 +90,7 @@ fn session_context(caller: &Caller) -> Option<SessionContext<'_>> {
         user_name: caller.principal_arn.rsplit_once('/').map(|(_, name)| name),
     };
     let provider = session.web_identity_keys.get("aws:federatedprovider").and_then(|it| it.first());
+    let source = session.source.as_ref().filter(|_| caller.kind == CallerKind::AssumedRole);
     Some(SessionContext {
         session_issuer: issuer_kind.map(issuer),
         web_id_federation_data: provider.map(|arn| FederationData { federated_provider: arn }),
@@ -98,6 +99,7 @@ fn session_context(caller: &Caller) -> Option<SessionContext<'_>> {
             mfa_authenticated: if session.mfa.is_some() { "true" } else { "false" },
         },
         source_identity: session.source_identity.as_deref(),
+        source_principal_id: source.map(|it| it.owner.as_str()),
     })
 }
 

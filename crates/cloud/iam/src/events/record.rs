@@ -49,6 +49,10 @@ pub(super) struct SessionContext<'a> {
     pub(super) attributes: SessionAttributes,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) source_identity: Option<&'a str>,
+    /// For a role's session, the unique id of the principal at the start of the role chain. AWS has
+    /// no such member. Without it, a search for a user's calls would miss those made in a role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) source_principal_id: Option<&'a str>,
 }
 
 #[derive(Clone, Serialize)]

@@ -7,9 +7,9 @@ use casemate_database::{Migration, Record, Result, Schema, Transaction};
 use serde::{Deserialize, Serialize};
 
 use super::record::Identity;
-use crate::Iam;
 use crate::limits::DELETED_KEYS_REMEMBERED;
-use crate::records::AccessKey;
+use crate::records::{AccessKey, Kind};
+use crate::{Caller, Iam};
 
 pub(crate) const SCHEMA: Schema =
     Schema { component: "deleted-keys", migrations: &[Migration::Tables(&[KeyOwner::TABLE])] };
@@ -34,6 +34,14 @@ pub(crate) struct KeyOwner {
     pub(crate) principal_id: String,
     /// When the key was deleted.
     deleted: Option<UnixMillis>,
+    /// The name of a session's key.
+    #[serde(skip)]
+    session_name: Option<String>,
+    /// The owner's ARN, unless the owner has been deleted. It is looked up for each event.
+    #[serde(skip)]
+    arn: String,
+    #[serde(skip)]
+    user_name: Option<String>,
 }
 
 impl Record for KeyOwner {
@@ -52,7 +60,24 @@ impl KeyOwner {
     fn of(key: &AccessKey) -> Self {
         let account = key.account.clone();
         let principal_id = key.principal_id().into();
-        Self { access_key_id: key.id.clone(), account, principal_id, deleted: None }
+        let session_name = key.session.as_ref().map(|it| it.name.clone());
+        let access_key_id = key.id.clone();
+        Self { access_key_id, account, principal_id, session_name, ..Self::default() }
+    }
+
+    /// Adds the names that the owner has now.
+    async fn named(mut self, iam: &Iam) -> Self {
+        if self.principal_id == self.account {
+            self.arn = Caller::root(&self.account).arn;
+        } else if let Ok(directory) = iam.directory(&self.account).await
+            && let Some(owner) = directory.by_unique_id(&self.principal_id)
+        {
+            (self.arn, self.user_name) = match (owner.kind, &self.session_name) {
+                (Kind::Role, Some(session)) => (owner.session_names(session).0, None),
+                _ => (owner.arn(), Some(owner.name.clone())),
+            };
+        }
+        self
     }
 
     /// Finds the owner of the access key in a rejected request. Returns the empty owner if the key
@@ -82,7 +107,10 @@ impl KeyOwner {
         };
 
         let warn = |error: &_| tracing::warn!(%error, "cannot find the account of a rejected key");
-        found.inspect_err(warn).unwrap_or_default().unwrap_or_default()
+        match found.inspect_err(warn).unwrap_or_default() {
+            Some(owner) => Box::pin(Self::named(owner, iam)).await,
+            None => Self::default(),
+        }
     }
 
     pub(super) fn identity<'a>(&'a self, access_key_id: &'a str) -> Identity<'a> {
@@ -92,8 +120,15 @@ impl KeyOwner {
             id if id.starts_with("AROA") => Some("AssumedRole"),
             _ => Some("IAMUser"),
         };
-        let Self { principal_id, account, .. } = self;
-        Identity { kind, principal_id, account_id: account, access_key_id, ..Identity::default() }
+        Identity {
+            kind,
+            principal_id: &self.principal_id,
+            arn: &self.arn,
+            account_id: &self.account,
+            access_key_id,
+            user_name: self.user_name.as_deref(),
+            ..Identity::default()
+        }
     }
 }
 

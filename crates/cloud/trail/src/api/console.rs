@@ -46,6 +46,9 @@ impl Search {
         validate::length("text", self.filter.text.chars().count(), 0..=TEXT_CHARACTERS_MAX)?;
         let caller = self.filter.caller.as_deref().unwrap_or_default();
         validate::length("caller", caller.chars().count(), 0..=TEXT_CHARACTERS_MAX)?;
+        let principal = &self.filter.principal;
+        validate::length("principal", principal.len(), 0..=2)?;
+        validate::length("principal", principal.concat().len(), 0..=TEXT_CHARACTERS_MAX)?;
         validate::length("key", self.resource.as_ref().map_or(0, String::len), 0..=256)?;
         validate::length("maxResults", self.max_results, 1..=PAGE_EVENTS_MAX)?;
 

@@ -2,6 +2,7 @@
 //! it, and so rely on the order of its members.
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use casemate_events::{Kind, after_first, head, source_member};
@@ -30,7 +31,11 @@ const CRYPTOGRAPHIC: [&str; 15] = [
 
 /// Returns the rest of the JSON string that the first `start` opens, with its escape sequences.
 fn text_after<'a>(json: &'a str, start: &str) -> Option<&'a str> {
-    let rest = after_first(json, start)?;
+    rest_of_string(after_first(json, start)?)
+}
+
+/// Returns `rest`, which follows an opening quote, up to the closing quote.
+fn rest_of_string(rest: &str) -> Option<&str> {
     let mut is_escaped = false;
     let end = rest.bytes().position(|byte| {
         let is_end = byte == b'"' && !is_escaped;
@@ -53,6 +58,32 @@ fn spellings(word: &str) -> BTreeSet<String> {
     let value = word.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
     let whole = value.map(|it| Value::from(it).to_string());
     [escaped(&word), word].into_iter().chain(whole).collect()
+}
+
+/// Returns `json` without the names of its members.
+fn without_names(json: &str) -> String {
+    let mut values = String::new();
+    let mut rest = json;
+    while let Some((before, after)) = rest.split_once('"') {
+        let text = rest_of_string(after).unwrap_or(after);
+        rest = after.get(text.len() + 1..).unwrap_or_default();
+
+        values += before;
+        if !rest.starts_with(':') {
+            values.extend(["\"", text, "\""]);
+        }
+    }
+    values + rest
+}
+
+/// Whether each of `words`, in one of its spellings, is in a value of `event`. Only a word that is
+/// written as a member, such as `"tenant":`, matches a member's name.
+fn has_words(event: &str, words: &[BTreeSet<String>]) -> bool {
+    let whole = event.to_lowercase();
+    let values = LazyCell::new(|| without_names(&whole));
+    let occurs =
+        |text: &String| whole.contains(text) && (text.contains("\":") || values.contains(text));
+    words.iter().all(|spellings| spellings.iter().any(occurs))
 }
 
 /// Returns the ARN of the caller. The path of a user can have quotes and backslashes.
@@ -129,11 +160,14 @@ pub(super) struct Filter {
     outcome: Outcome,
     /// Empty for all services.
     service: String,
-    /// Words that must all occur in the event, in any case.
+    /// Words that must all occur in the event's values, in any case.
     pub(super) text: String,
     /// The caller's exact ARN, or `None` for all callers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) caller: Option<String>,
+    /// The ARN and the unique id of a user or role. The event must have one of them as a value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) principal: Vec<String>,
     console_reads: bool,
 }
 
@@ -148,17 +182,17 @@ impl Filter {
         let source = (!self.service.is_empty()).then(|| source_member(&self.service));
         let words = Vec::from_iter(self.text.split_whitespace().map(spellings));
         let wanted_caller = self.caller.clone();
+        let names = Vec::from_iter(self.principal.iter().map(|it| Value::from(&**it).to_string()));
 
         move |event| {
             let head = head(event);
-            let has_words =
-                |text: String| words.iter().all(|word| word.iter().any(|it| text.contains(it)));
             outcome.admits(error_code(head))
                 && (kind != Calls::Cryptographic || is_cryptographic(head))
                 && source.as_ref().is_none_or(|member| head.contains(member))
                 && wanted_caller.as_ref().is_none_or(|arn| caller(head) == *arn)
                 && (console_reads || !is_console_read(event))
-                && (words.is_empty() || has_words(event.to_lowercase()))
+                && (names.is_empty() || names.iter().any(|name| event.contains(name)))
+                && (words.is_empty() || has_words(event, &words))
         }
     }
 }
@@ -167,7 +201,7 @@ impl Filter {
 mod tests {
     use serde_json::json;
 
-    use super::{Calls, Filter, Outcome, caller, spellings};
+    use super::{Calls, Filter, Outcome, caller, has_words, spellings};
 
     const CONSOLE: &str = r#","sessionCredentialFromConsole":"true""#;
     const DENIED: &str = r#""errorCode":"AccessDenied","#;
@@ -194,6 +228,7 @@ mod tests {
             service: "kms".into(),
             text: String::new(),
             caller: None,
+            principal: Vec::new(),
             console_reads,
         };
         let matches = filter.predicate();
@@ -215,9 +250,18 @@ mod tests {
             assert_eq!(caller(&event), text);
 
             for word in [format!("\"{text}\""), text] {
-                assert!(spellings(&word).iter().any(|it| event.contains(it)), "{word}");
+                assert!(has_words(&event, &[spellings(&word)]), "{word}");
             }
         }
+    }
+
+    #[test]
+    fn a_word_matches_a_members_name_only_if_it_is_written_as_a_member() {
+        let event = json!({ "userName": "a\":b", "days": 365, "list": [{ "tenant": "x" }] });
+        let finds = |word: &str| has_words(&event.to_string(), &[spellings(word)]);
+
+        assert!(!["user", "\"userName\"", "days", "tenant"].into_iter().any(finds));
+        assert!(["a\":b", "365", "x", "\"tenant\":", "\"tenant\":\"x\""].into_iter().all(finds));
     }
 
     #[test]
