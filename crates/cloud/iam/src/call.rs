@@ -31,9 +31,9 @@ pub struct Origin<'a> {
     pub request_id: ids::Uuid,
     /// Whether the console makes the call. Only the console can call operations that AWS lacks.
     pub console: bool,
-    /// The text of the policy that the console showed to its user before an edit. The call must
-    /// fail if the stored policy has changed since then.
-    pub replaced_policy: Option<&'a str>,
+    /// What the console showed its user of the value that the call replaces: a policy's text, or
+    /// the id of an alias's key. The call must fail if the stored value differs.
+    pub replaced: Option<&'a str>,
 }
 
 impl<'a> Origin<'a> {
@@ -53,7 +53,7 @@ impl<'a> Origin<'a> {
             time,
             request_id,
             console: false,
-            replaced_policy: None,
+            replaced: None,
         }
     }
 }

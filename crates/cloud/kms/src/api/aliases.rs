@@ -85,6 +85,11 @@ async fn detach(
         Error::unavailable("The alias changed while the call was in progress. Try again.")
     })?;
 
+    ensure(request.call.origin.replaced.is_none_or(|shown| shown == alias.key_id), || {
+        let message = "The alias has moved to another key meanwhile, so nothing was changed.";
+        Error::new(Code::ConflictException, message)
+    })?;
+
     let mut key = storage::reload(&mut tx, &key).await?;
     key.aliases.remove(&alias.name);
     storage::save(&mut tx, &mut key).await?;

@@ -17,6 +17,7 @@ mod keys;
 mod lifecycle;
 mod localstack_tags;
 mod metadata;
+mod open_import;
 mod orphans;
 mod policies;
 #[cfg(test)]
@@ -27,6 +28,7 @@ mod scopes;
 mod search;
 mod seed;
 mod signing;
+mod store_checks;
 mod store_requests;
 mod stores;
 mod tags;
@@ -139,6 +141,17 @@ operations! {
 /// Operations that only the console can call, and that AWS does not have. Each is authorized as the
 /// closest action that AWS has.
 const CONSOLE_OPERATIONS: &[Operation] = &[
+    Operation {
+        name: "GetOpenImport",
+        action: "kms:GetParametersForImport",
+        target: Target::Key,
+        reach: Reach::Own,
+        effect: Effect::Read,
+        grantable: Grantable::Never,
+        handler: |request| {
+            Box::pin(async move { open_import::get(&request, request.call.read()?).await })
+        },
+    },
     Operation {
         name: "ListKeyAccess",
         action: "kms:GetKeyPolicy",

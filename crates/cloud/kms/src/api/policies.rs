@@ -96,7 +96,7 @@ pub(super) async fn put(request: &Request<'_>, input: Put) -> Result<Output> {
 
     // The console sends the policy that its user has seen, so that a concurrent edit is not
     // overwritten. If the policy changes after this check, `update` fails.
-    if let Some(replaced) = request.call.origin.replaced_policy {
+    if let Some(replaced) = request.call.origin.replaced {
         ensure(replaced == as_shown(request, &key).await?, changed_meanwhile)?;
     }
 

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixMillis, ids};
-use casemate_crypto::Secret;
+use casemate_crypto::{Secret, constant_time_eq};
 use casemate_database::{Encrypted, Transaction};
 use serde_json::json;
 
-use super::external_stores;
 use super::store_requests::{
     Create, Describe, Named, StoreType, Update, begin, check_name_and_quota, check_no_keys,
     require_state, store_not_found,
 };
+use super::{external_stores, store_checks};
 use crate::errors::{ensure, unsupported};
 use crate::hsm::CustomerCluster;
 use crate::model::external::ExternalStore;
@@ -125,12 +125,20 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
 
     let name = input.custom_key_store_name.0;
     let existing = request.kms.database.list::<Store>(&request.scope()).await?;
-    // A retry of a call that has succeeded returns the store that it created.
+    // As at AWS, a call with all the values of a disconnected store is a retry, and returns that
+    // store. With another password it is none, and fails below because the name is in use.
     let retried = |store: &&Store| {
         (&store.name, &store.cluster_id, store.state)
             == (&name, &cluster_id.0, ConnectionState::Disconnected)
     };
-    if let Some(store) = existing.iter().find(retried) {
+    if let Some(store) = existing.iter().find(retried)
+        && let stored = request.kms.secrets.decrypt(&store.id, &store.password).await?
+        && constant_time_eq(stored.expose(), password.0.as_bytes())
+    {
+        let mut tx = begin(request, &store.id).await?;
+        let store = load(request, &mut tx, &store.id).await?;
+        request.call.record_response(&json!({ "customKeyStoreId": store.id }));
+        commit(request, tx, &store).await?;
         return request.reply(json!({ "CustomKeyStoreId": store.id }));
     }
 
@@ -168,6 +176,9 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
         cluster = Some((redundant_cluster(request, &cluster_id).await?, cluster_id.0));
     }
     if let Some(given) = &input.key_store_password {
+        if request.call.origin.console {
+            store_checks::try_password(request, id, given).await?;
+        }
         password = Some(encrypt(request, id, given).await?);
     }
 
@@ -270,7 +281,11 @@ pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<O
     let scope = request.scope();
     let mut stores = BTreeMap::new();
     for store in database.list::<Store>(&scope).await? {
-        stores.insert(store.id.clone(), entry(&store));
+        let mut described = entry(&store);
+        if request.call.origin.console {
+            described["Outage"] = json!(store_checks::outage(request, &store).await?);
+        }
+        stores.insert(store.id.clone(), described);
     }
     for store in database.list::<ExternalStore>(&scope).await? {
         stores.insert(store.id.clone(), external_stores::entry(&store));
@@ -280,6 +295,11 @@ pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<O
         let member = if id.is_some() { "CustomKeyStoreId" } else { "CustomKeyStoreName" };
         stores.retain(|_, entry| entry[member] == wanted);
         ensure(!stores.is_empty(), || store_not_found(wanted))?;
+    }
+    if request.call.origin.console && request.permits_operation("kms:ListKeys") {
+        for (id, entry) in &mut stores {
+            entry["KeyCount"] = json!(database.get::<KeyCount>(id).await?.map_or(0, |it| it.keys));
+        }
     }
     request.reply_page("CustomKeyStores", &page, stores)
 }

@@ -15,13 +15,45 @@ use crate::model::grant_index::Grants;
 use crate::model::root_arn;
 use crate::state::{Kms, LoadedKey};
 
+/// The most grants that are described for one grantee and operation. The others are only counted.
+const CITED_MAX: usize = 4;
+
 /// The combined grants to one principal. A user or role that was recreated under the same name has
 /// another unique id, and so is another grantee.
-struct Grantee {
+pub(super) struct Grantee {
     principal: Option<Principal>,
     ids: PrincipalIds,
-    /// Maps each granted operation to its grant. Of several, one without conditions is preferred.
-    operations: BTreeMap<String, Granted>,
+    /// The id of the grantee's first grant, which identifies the grantee.
+    pub(super) first_grant: String,
+    pub(super) grant_count: usize,
+    operations: BTreeMap<String, Granting>,
+}
+
+impl Grantee {
+    pub(super) fn granting(&self, operation: &str) -> Option<&Granting> {
+        self.operations.get(operation)
+    }
+}
+
+/// The grants that give one grantee one operation.
+#[derive(Default)]
+pub(super) struct Granting {
+    /// Those without conditions come first.
+    pub(super) cited: Vec<Granted>,
+    pub(super) uncited: usize,
+}
+
+impl Granting {
+    fn add(&mut self, grant: Granted) {
+        self.cited.push(grant);
+        self.cited.sort_by_key(|it| !it.conditions.is_empty());
+        self.uncited += self.cited.len().saturating_sub(CITED_MAX);
+        self.cited.truncate(CITED_MAX);
+    }
+
+    pub(super) fn is_unconditional(&self) -> bool {
+        self.cited.iter().any(|it| it.conditions.is_empty())
+    }
 }
 
 /// A grant, as far as it concerns one operation.
@@ -51,10 +83,11 @@ fn conditions(terms: &Terms, operation: &str) -> Vec<String> {
 #[derive(Default)]
 pub(super) struct Grantees(BTreeMap<String, Vec<Grantee>>);
 
-/// A grant that permits an operation to a caller.
+/// The grants of one grantee that permit an operation to a caller.
 pub(super) struct Permit<'a> {
     pub(super) closeness: PrincipalMatch,
-    pub(super) grant: &'a Granted,
+    pub(super) grantee: &'a Grantee,
+    pub(super) grants: &'a Granting,
 }
 
 impl Grantees {
@@ -83,17 +116,18 @@ impl Grantees {
 
         let named = self.0.entry(name.clone()).or_default();
         let at = named.iter().position(|it| it.ids == ids).unwrap_or_else(|| {
-            named.push(Grantee { principal, ids, operations: BTreeMap::new() });
+            let first_grant = grant.id.clone();
+            let operations = BTreeMap::new();
+            named.push(Grantee { principal, ids, first_grant, grant_count: 0, operations });
             named.len() - 1
         });
 
+        let grantee = &mut named[at];
+        grantee.grant_count += 1;
         for operation in &terms.operations {
-            let conditions = conditions(terms, operation);
-            let known = named[at].operations.get(operation);
-            if known.is_none_or(|it| conditions.is_empty() && !it.conditions.is_empty()) {
-                let granted = Granted { id: grant.id.clone(), conditions };
-                named[at].operations.insert(operation.clone(), granted);
-            }
+            let granted =
+                Granted { id: grant.id.clone(), conditions: conditions(terms, operation) };
+            grantee.operations.entry(operation.clone()).or_default().add(granted);
         }
     }
 
@@ -105,11 +139,10 @@ impl Grantees {
             .collect()
     }
 
-    /// The services among the grantees, each with its granted operations.
-    pub(super) fn services(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, Granted>)> {
+    /// The services among the grantees, with their names.
+    pub(super) fn services(&self) -> impl Iterator<Item = (&str, &Grantee)> {
         let all = self.0.iter().flat_map(|(name, named)| named.iter().map(move |it| (name, it)));
-        all.filter(|(_, it)| it.principal.is_none())
-            .map(|(name, it)| (name.as_str(), &it.operations))
+        all.filter(|(_, it)| it.principal.is_none()).map(|(name, it)| (name.as_str(), it))
     }
 
     pub(super) fn permits(&self, caller: &Caller, operation: &str) -> Vec<Permit<'_>> {
@@ -118,9 +151,10 @@ impl Grantees {
         }
         let names = [&caller.arn, &caller.principal_arn, &root_arn(&caller.account)];
         let grantees = names.into_iter().filter_map(|it| self.0.get(it)).flatten();
-        let permits = grantees.filter_map(|Grantee { principal, ids, operations }| {
-            let grant = operations.get(operation)?;
-            Some(Permit { closeness: principal.as_ref()?.matches(caller, ids), grant })
+        let permits = grantees.filter_map(|grantee| {
+            let grants = grantee.granting(operation)?;
+            let closeness = grantee.principal.as_ref()?.matches(caller, &grantee.ids);
+            Some(Permit { closeness, grantee, grants })
         });
         permits.filter(|it| it.closeness != PrincipalMatch::None).collect()
     }

@@ -1,7 +1,7 @@
 //! Builds the rows of an access review: what one subject may do with a key, under which conditions,
 //! and why.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use casemate_iam::policy::{Certainty, PrincipalMatch};
 use casemate_iam::{Caller, Subject};
@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::actions::Action;
-use super::grantees::{Granted, Grantees};
+use super::grantees::{Grantee, Grantees, Granting};
 use crate::model::arn;
 use crate::state::LoadedKey;
 
@@ -39,6 +39,8 @@ pub(super) struct Row {
     pub(super) abilities: Vec<Ability>,
     /// The deciding statements and grants, in words.
     pub(super) reasons: Vec<String>,
+    /// The number of grants to the subject, of which `reasons` may name only some.
+    grants: usize,
 }
 
 /// Why an action is allowed, and on what that depends.
@@ -46,6 +48,8 @@ pub(super) struct Row {
 struct Explanation {
     reasons: BTreeSet<String>,
     conditions: BTreeSet<String>,
+    /// The number of grants of each cited grantee.
+    grant_counts: BTreeMap<String, usize>,
 }
 
 impl Explanation {
@@ -64,8 +68,15 @@ impl Explanation {
         }
     }
 
-    fn cite_grant(&mut self, grant: &Granted) {
-        self.cite(&format!("the grant {:.16}…", grant.id), false, &grant.conditions);
+    fn cite_grants(&mut self, grantee: &Grantee, grants: &Granting) {
+        self.grant_counts.insert(grantee.first_grant.clone(), grantee.grant_count);
+        for grant in &grants.cited {
+            self.cite(&format!("the grant {:.16}…", grant.id), false, &grant.conditions);
+        }
+        if grants.uncited > 0 {
+            let count = grants.uncited;
+            self.conditions.insert(format!("Or under the conditions of further grants: {count}"));
+        }
     }
 }
 
@@ -79,7 +90,9 @@ impl Row {
     fn new(kind: serde_json::Value, name: &str, permitted: Vec<(&Action, Explanation)>) -> Self {
         let mut abilities = Vec::<Ability>::new();
         let mut reasons = BTreeSet::new();
+        let mut grant_counts = BTreeMap::new();
         for (action, explanation) in permitted {
+            grant_counts.extend(explanation.grant_counts);
             reasons.extend(explanation.reasons);
             let is_use = action.is_use;
             let conditions = shortened(explanation.conditions);
@@ -91,8 +104,15 @@ impl Row {
         }
 
         abilities.sort_by_key(|it| !it.conditions.is_empty());
-        let reasons = shortened(reasons);
-        Self { kind, name: name.into(), is_outsider: false, is_unread: false, abilities, reasons }
+        Self {
+            kind,
+            name: name.into(),
+            is_outsider: false,
+            is_unread: false,
+            abilities,
+            reasons: shortened(reasons),
+            grants: grant_counts.values().sum(),
+        }
     }
 
     /// The names, actions, conditions and reasons that the row shows.
@@ -121,10 +141,10 @@ impl Review<'_> {
         let mut cited_grants = Vec::new();
         let mut grants = |caller: &Caller| {
             let permits = self.grantees.permits(caller, action.name);
-            cited_grants.extend(permits.iter().map(|it| it.grant));
+            cited_grants.extend(permits.iter().map(|it| (it.grantee, it.grants)));
             let closest = |must_be_certain: bool| {
                 let usable =
-                    permits.iter().filter(|it| it.grant.conditions.is_empty() || !must_be_certain);
+                    permits.iter().filter(|it| it.grants.is_unconditional() || !must_be_certain);
                 usable.map(|it| it.closeness).max().unwrap_or(PrincipalMatch::None)
             };
             [closest(true), closest(false)]
@@ -150,8 +170,8 @@ impl Review<'_> {
             let source = format!("statement {} of {policy}", citation.statement);
             explanation.cite(&source, citation.denies, &citation.conditions);
         }
-        for grant in cited_grants {
-            explanation.cite_grant(grant);
+        for (grantee, grants) in cited_grants {
+            explanation.cite_grants(grantee, grants);
         }
 
         let conditions = &mut explanation.conditions;
@@ -199,10 +219,10 @@ impl Review<'_> {
 
     /// Builds the rows of the services that have grants.
     pub(super) fn service_rows(&self) -> impl Iterator<Item = Row> {
-        self.grantees.services().map(|(name, operations)| {
+        self.grantees.services().map(|(name, grantee)| {
             let permitted = self.actions.iter().filter_map(|action| {
                 let mut explanation = Explanation::default();
-                explanation.cite_grant(operations.get(action.name)?);
+                explanation.cite_grants(grantee, grantee.granting(action.name)?);
                 let registration = "If the operator has registered an access key for the service";
                 explanation.conditions.insert(registration.into());
                 Some((action, explanation))
