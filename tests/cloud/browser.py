@@ -148,6 +148,16 @@ class Browser(contextlib.AbstractContextManager):
                 field.clear()
             field.send_keys(value)
 
+    def value(self, name):
+        return self.retry(lambda: [self.driver.find_element(By.CSS_SELECTOR, f"main [name={name}]:not([type=hidden])").get_property("value")])[0]
+
+    def paste(self, name, text):
+        """Unlike a script's assignment, this obeys a field's limits."""
+        field = self.element(f"main [name={name}]:not([type=hidden])")
+        field.clear()
+        field.click()
+        self.driver.execute_cdp_cmd("Input.insertText", {"text": text})
+
     def upload(self, name, file):
         """Returns what the page will send for the file."""
         area = self.element(f"#{name}")

@@ -292,7 +292,7 @@ def test_the_forms_of_a_key_change_it(root):
     kms.create_alias(AliasName="alias/moved", TargetKeyId=create_key(root))
     visitor.submit(path, action="move-alias", alias="moved", confirm="yes")
     visitor.submit(path, action="add-alias", alias="alias/second")
-    visitor.submit("aliases", action="delete-alias", alias="alias/first", confirm="yes")
+    visitor.submit("aliases", action="delete-alias", alias="alias/first", key=key, confirm="yes")
     assert [it["AliasName"] for it in kms.list_aliases(KeyId=key)["Aliases"]] == ["alias/moved", "alias/second"]
 
     before, allow = kms.get_key_policy(KeyId=key)["Policy"], {"Principal": {"AWS": root.id}, "Action": "kms:*", "Resource": "*"}

@@ -131,9 +131,9 @@ def test_policies_are_paged(root):
 
 
 def caller_of(commands, directory):
-    """Pastes the commands into a shell that knows nothing of the installation."""
+    """Pastes the commands into a shell that knows nothing of the installation, and has an earlier session."""
     assert "AWS_ENDPOINT_URL=https://127." in commands
-    return run("sh", "-ec", f'{commands}\ncd /\nexec "$@"', "sh", sys.executable, "-c", WHO_AM_I, cwd=directory).stdout.strip()
+    return run("sh", "-ec", f'{commands}\ncd /\nexec "$@"', "sh", sys.executable, "-c", WHO_AM_I, cwd=directory, env={"AWS_SESSION_TOKEN": "earlier"}).stdout.strip()
 
 
 def new_key(account):

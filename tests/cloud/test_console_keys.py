@@ -99,7 +99,7 @@ def test_more_aliases_than_one_call_returns_are_shown_before_a_key_is_stopped():
         key = create_key(account)
         for number in range(101):
             account.kms.create_alias(AliasName=f"alias/name-{number}", TargetKeyId=key)
-        assert visit(account).post(f"keys/{key}", action="disable").text.count("alias/name-") == 101
+        assert visit(account).post(f"keys/{key}", action="disable").contents("dl", "dependents").count("alias/name-") == 101
 
 
 def test_tags_and_the_public_key(root):
@@ -160,12 +160,15 @@ def test_an_open_policy_tab_does_not_undo_a_change_that_its_user_has_not_seen(ro
     text = tab.contents("textarea")
     validated = visitor.post(path, action="validate", policy=text, **tab.hidden("base"))
     visitor.submit(f"keys/{key}/access", action="remove-user", principal=arn, confirm="yes")
-    for action, form in [("validate", tab.hidden("base")), ("save", {}), ("save", tab.hidden("base")), ("save", validated.hidden("base"))]:
+    for action, form in [("validate", tab.hidden("base")), ("save", {}), ("save", tab.hidden("base")), ("save", validated.hidden("base")), ("replace", tab.hidden("stored"))]:
         page = visitor.post(path, action=action, policy=text, **form)
         assert "was changed after you opened" in page.text and arn not in page.contents("pre") and page.contents("textarea") == text
         with refused(DENIED):
             encrypt(app.kms, key)
-    visitor.submit(path, action="save", policy=text, **page.hidden("base"))
+    for action, document in [("validate", text), ("validate", "{"), ("validate", text), ("save", text)]:
+        page = visitor.post(path, action=action, policy=document, **page.hidden("base", "stored"))
+        assert "was changed after you opened" in page.text and not page.find("button", value="save")
+    visitor.submit(path, action="replace", policy=text, **page.hidden("base", "stored"))
     encrypt(app.kms, key)
 
 
@@ -225,8 +228,8 @@ def test_material_is_imported_with_the_shown_commands(root, tmp_path, kind):
     key = path.split("/")[-2]
     (tmp_path / "material.bin").write_bytes(os.urandom(32))
     run("openssl", "genrsa", "-traditional", "-out", tmp_path / "private-key.pem", 2048)
-    page = visitor.post(path, action="begin", algorithm=visitor.get(path).find("input", name="algorithm")[0]["value"])
-    fields = {"action": "import"} | page.hidden("token", "public_key")
+    page = visitor.follow(path, action="begin", algorithm=visitor.get(path).find("input", name="algorithm")[0]["value"])
+    fields = {"action": "import"} | page.hidden("token")
     rejected = visitor.post(path, **fields, wrapped=base64.b64encode(bytes(600)))
     assert "cannot be unwrapped" in rejected.text and rejected.contents("pre") == page.contents("pre")
 
@@ -235,14 +238,15 @@ def test_material_is_imported_with_the_shown_commands(root, tmp_path, kind):
 
     visitor.submit(path, **fields, wrapped=wrapped(), expiry=expiry)
     assert state(root.kms, key) == "Enabled" and f"expires on {expiry} 00:00 UTC" in visitor.get(path).text
-    assert "Last use" in visitor.post(path, action="delete").text
-    visitor.submit(path, action="delete", confirm="delete")
+    material = visitor.get(path).hidden("material")
+    assert "Last use" in visitor.post(path, action="delete", **material).text
+    visitor.submit(path, action="delete", confirm="delete", **material)
     assert state(root.kms, key) == "PendingImport"
     visitor.submit(path, **fields, wrapped=wrapped())
     assert "does not expire" in visitor.get(path).text
     if "SYMMETRIC" in kind:
         (tmp_path / "material.bin").write_bytes(os.urandom(32))
-        visitor.submit(path, **fields, wrapped=wrapped(), import_type="NEW_KEY_MATERIAL")
+        visitor.submit(f"{path}?material=new", **fields, wrapped=wrapped())
         visitor.submit(f"keys/{key}/rotation", action="rotate", confirm="yes")
 
 

@@ -497,3 +497,18 @@ def test_the_list_in_a_browser(root, tmp_path):
         browser.activate("Download CSV")
         file = tmp_path / f"{public.split('/')[1]}-access.csv"
         browser.retry(lambda: file.exists() and len(file.read_text().splitlines()) == 2)
+
+
+def test_every_grant_of_a_user_is_named_or_counted(root):
+    key, visitor, arn = create(root.kms), visit(root), root.create_user("app").identity[0]
+
+    def row_with(tenants):
+        for tenant in tenants:
+            root.kms.create_grant(KeyId=key, GranteePrincipal=arn, Operations=["Decrypt"], Constraints={"EncryptionContextSubset": {"tenant": tenant}})
+        (line,) = (it for it in downloaded(visitor, key) if it["Principal"] == arn)
+        return listed(visitor, key)[0]["User", arn][None], line["Conditions"] + line["Decided by"]
+
+    for text in row_with("ab"):
+        assert all(it in text for it in ('{"tenant":"a"}', '{"tenant":"b"}', "2 grants in all"))
+    for text in row_with("cdef"):
+        assert "further grants: 2" in text and "6 grants in all" in text

@@ -465,16 +465,18 @@ def test_the_console_manages_an_external_key_store(cloud):
     assert visitor.get(form).find("input", name="proxy_secret", type="password")
     page = visitor.post(form, **fields, proxy_secret=SECOND[1])
     assert "rejects the key store's credential" in page.text and page.find("input", value=URL) and SECOND[1] not in page.body
-    visitor.submit(form, **fields, proxy_secret=FIRST[1])
+    own = visitor.submit(form, **fields, proxy_secret=FIRST[1])
     store = account.kms.describe_custom_key_stores()["CustomKeyStores"][0]["CustomKeyStoreId"]
-    visitor.submit("key-stores", action="proxy", store=store, endpoint="https://second.test", path="/moved/kms/xks/v1", proxy_secret="")
-    visitor.submit("key-stores", action="connect", store=store)
-    visitor.submit("key-stores", action="proxy", store=store, proxy_access_key_id=SECOND[0], proxy_secret=SECOND[1])
-    page = visitor.get("key-stores")
+    visitor.submit(own, action="proxy", endpoint="https://second.test", path="/moved/kms/xks/v1", proxy_secret="")
+    visitor.submit(own, action="connect")
+    visitor.submit(own, action="proxy", proxy_access_key_id=SECOND[0], proxy_secret=SECOND[1])
+    assert visitor.get("key-stores").find("a", href=own)
+    page = visitor.get(own)
     assert all(it in page.text for it in ("https://second.test/moved/kms/xks/v1", SECOND[0], "Connected", "<b>")) and not page.find("b")
     assert visitor.get("keys/new").find("input", name="xks_key_id")
     fields = {"type": "ENCRYPT_DECRYPT SYMMETRIC_DEFAULT", "store": store}
-    assert "XksKeyId" in visitor.post("keys/new", **fields).text
+    field, message = visitor.post("keys/new", **fields).complaint
+    assert field == "xks_key_id" and "needs an external key ID" in message
     path = visitor.submit("keys/new", **fields, xks_key_id="from-console")
     assert "from-console" in visitor.get(path).text and "cannot be rotated" in visitor.get(f"{path}/rotation").text
     assert_decrypts(account.kms, encrypt(account.kms, path.split("/")[-1]))

@@ -44,6 +44,12 @@ class Page(HTMLParser):
         """The values of the page's inputs with these names."""
         return {name: self.find("input", name=name)[0]["value"] for name in names}
 
+    @property
+    def complaint(self):
+        """The field at which the page's error is shown, and the error's text."""
+        (error,) = self.find("p", id="error")
+        return error.get("data-field"), self.contents("p", "error").split("</strong> ", 1)[1]
+
     def ids(self, section):
         """The resources of a section to which the page links."""
         paths = [link["href"].removeprefix(f"{BASE}/{section}/") for link in self.find("a")]
@@ -87,6 +93,12 @@ class Visitor:
         page = self.post(path, **fields)
         assert page.status == 303, page.text
         return page.headers["location"].split("?")[0]
+
+    def follow(self, path, /, **fields):
+        """Posts a form that must succeed, and returns the page to which it leads."""
+        page = self.post(path, **fields)
+        assert page.status == 303, page.text
+        return self.get(page.headers["location"])
 
     def sign_in(self, credentials, path="/console/sign-in"):
         self.get(path)

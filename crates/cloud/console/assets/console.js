@@ -1,19 +1,77 @@
-// Adds live updates, certificate files, copy buttons and two keys to pages that work without it.
+// Adds live updates, drafts, errors at their fields, certificate files, copy buttons and two keys to
+// pages that work without it.
 "use strict";
 
 const REFRESH_MILLIS = 2000;
 const REFRESH_TIMEOUT_MILLIS = 15000;
-const RESUBMIT_MILLIS = 5000;
 const CERTIFICATE_BYTES_MAX = 1 << 20;
 const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
+const error = document.getElementById("error");
+// The fields that the user has changed, by their keys.
+const edited = new Map();
+let submitted = null;
+
 // The server's latest markup of each live part. A part is replaced only when that changes, so that
-// what the user is typing or selecting stays.
+// what the user is selecting stays.
 const served = new Map([...document.querySelectorAll("[data-live]")].map((part) => [part.id, markup(part)]));
 
-// Leaves out the input that the server repeats after a rejected form.
+// Leaves out the token that differs in every response.
 function markup(part) {
-  return part.innerHTML.replace(/(<textarea[^>]*>)[^<]*/g, "$1");
+  return part.innerHTML.replace(/name="once" value="\w+"/g, "");
+}
+
+function isChoice(field) {
+  return field.type === "checkbox" || field.type === "radio";
+}
+
+// A name is unique among the visible fields of a page, except in a group of choices.
+function keyOf(field) {
+  return isChoice(field) ? `${field.name}=${field.value}` : field.name;
+}
+
+function fieldsOf(root) {
+  return [...root.querySelectorAll("main :is(input, select, textarea)[name]:not([type=hidden])")];
+}
+
+// Moves the error to the field that it is about, if the submitted form has that field.
+function placeError() {
+  const { field: name, action } = error?.dataset ?? {};
+  const isOfAction = (form) => !action || [...form.elements].some((it) => it.name === "action" && it.value === action);
+  const field = fieldsOf(document).find((it) => it.name === name && isOfAction(it.form));
+  if (!field) return null;
+  (field.closest(".field") ?? field.form).append(error);
+  field.ariaInvalid = "true";
+  field.setAttribute("aria-describedby", error.id);
+  return field;
+}
+
+// Keeps what the user has typed while another form of the page is sent, or a question is answered.
+// Passwords and the forms that forbid autocompletion are never stored.
+function saveDrafts() {
+  const isKept = (field) => field.isConnected && field.type !== "password" && field.form.autocomplete !== "off";
+  const draftOf = ([key, field]) => [key, { value: field.value, checked: field.checked, isSent: field.form === submitted }];
+  const fields = Object.fromEntries([...edited].filter(([, field]) => isKept(field)).map(draftOf));
+  sessionStorage.drafts = JSON.stringify({ path: location.pathname, fields });
+}
+
+function restoreDrafts() {
+  const drafts = JSON.parse(sessionStorage.drafts ?? "{}");
+  if (document.querySelector(".question, .gate, #unavailable")) {
+    sessionStorage.drafts = JSON.stringify({ ...drafts, wasInterrupted: true });
+    return;
+  }
+  addEventListener("pagehide", saveDrafts);
+  if (drafts.path !== location.pathname) return;
+
+  const isUnfinished = (error || drafts.wasInterrupted) && !document.getElementById("notice");
+  for (const field of fieldsOf(document)) {
+    const draft = drafts.fields[keyOf(field)];
+    if (!draft || (draft.isSent && !isUnfinished)) continue;
+    if (isChoice(field)) field.checked = draft.checked;
+    else field.value = draft.value;
+    edited.set(keyOf(field), field);
+  }
 }
 
 function showScriptedControls(root) {
@@ -21,11 +79,13 @@ function showScriptedControls(root) {
 }
 
 function update(part, fresh) {
-  const focused = part.contains(document.activeElement) && document.activeElement.id;
+  const focused = document.activeElement;
   served.set(part.id, markup(fresh));
   part.replaceChildren(...fresh.childNodes);
+  for (const field of fieldsOf(part)) field.replaceWith(edited.get(keyOf(field)) ?? field);
   showScriptedControls(part);
-  if (focused) document.getElementById(focused)?.focus();
+  placeError();
+  if (focused !== document.activeElement) (focused.isConnected ? focused : document.getElementById(focused.id))?.focus();
 }
 
 async function refresh() {
@@ -71,9 +131,13 @@ document.addEventListener("change", async ({ target }) => {
   area.value = file.size > CERTIFICATE_BYTES_MAX ? "" : certificates(new Uint8Array(await file.arrayBuffer()));
   area.setCustomValidity(area.value ? "" : `${file.name} contains no certificate in PEM or DER format.`);
   area.reportValidity();
+  edited.set(keyOf(area), area);
 });
 
-document.addEventListener("input", ({ target }) => target.setCustomValidity?.(""));
+document.addEventListener("input", ({ target }) => {
+  target.setCustomValidity?.("");
+  if (fieldsOf(document).includes(target)) edited.set(keyOf(target), target);
+});
 
 document.addEventListener("click", async ({ target }) => {
   if (!target.matches("[data-copy]")) return;
@@ -84,13 +148,16 @@ document.addEventListener("click", async ({ target }) => {
   setTimeout(() => (target.textContent = "Copy"), 1500);
 });
 
-// A double click must not create two HSMs or keys.
+// The server refuses a form that is sent again, but a second click would also abort the first request.
 document.addEventListener("submit", (event) => {
-  if (event.target.method !== "post") return;
-  if (event.target.ariaBusy) event.preventDefault();
-  event.target.ariaBusy = "true";
-  setTimeout(() => (event.target.ariaBusy = null), RESUBMIT_MILLIS);
+  submitted = event.target;
+  if (submitted.method !== "post") return;
+  if (submitted.ariaBusy) event.preventDefault();
+  submitted.ariaBusy = "true";
 });
+
+// A page from the browser's cache has outdated facts and spent forms.
+addEventListener("pageshow", ({ persisted }) => persisted && location.reload());
 
 document.addEventListener("keydown", (event) => {
   if (event.key === "Escape") document.querySelector("[data-escape]")?.click();
@@ -101,16 +168,13 @@ document.addEventListener("keydown", (event) => {
   }
 });
 
-// Reloading or sharing the page does not repeat its notice.
+// Reloading the page, or going back to it, repeats neither its notice nor the form that led to it.
 const address = new URL(location.href);
-if (address.searchParams.has("done")) {
-  address.searchParams.delete("done");
-  history.replaceState(null, "", address);
-}
-
-// Nor does reloading send a form again whose result is shown only once.
-if (document.querySelector("[data-once]")) history.replaceState(null, "", address);
+address.searchParams.delete("done");
+history.replaceState(null, "", address);
 
 for (const place of document.querySelectorAll("[data-origin]")) place.textContent = location.origin;
 showScriptedControls(document);
+restoreDrafts();
+placeError()?.focus();
 if (served.size) setTimeout(keepLive, REFRESH_MILLIS);

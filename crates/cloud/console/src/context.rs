@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Input, Output, Protocol, Region, Result};
+use casemate_aws_wire::{Code, Error, Input, Output, Protocol, Region, Result, ids};
 use casemate_iam::policy::ActionScope;
 use casemate_iam::{Call, Caller, Origin};
 use serde::de::DeserializeOwned;
@@ -12,6 +12,8 @@ use serde_json::Value;
 use crate::fields::{self, Fields};
 use crate::request::Request;
 use crate::services::{KeyType, Services};
+use crate::sessions::{Sessions, Token};
+use crate::shared::Shared;
 
 pub(crate) const CLOUDHSM: &str = "cloudhsm";
 pub(crate) const CLOUDTRAIL: &str = "cloudtrail";
@@ -21,7 +23,9 @@ pub(crate) const KMS: &str = "kms";
 
 pub(crate) struct Context<'a> {
     services: &'a dyn Services,
+    sessions: &'a Sessions,
     origin: &'a Origin<'a>,
+    pub(crate) token: &'a Token,
     pub(crate) caller: Arc<Caller>,
     pub(crate) region: &'a Region,
     /// The prefix of this region's pages: `/console/REGION`.
@@ -31,6 +35,8 @@ pub(crate) struct Context<'a> {
     pub(crate) form: &'a Fields,
     pub(crate) is_post: bool,
     pub(crate) csrf: String,
+    /// A random value in this response's forms, by which a repeated submission is recognized.
+    pub(crate) once: String,
 }
 
 /// Links to the other pages of a list.
@@ -41,15 +47,29 @@ pub(crate) struct Pager {
 
 impl<'a> Context<'a> {
     pub(crate) fn new(
-        services: &'a dyn Services,
+        shared: &'a Shared,
         request: &'a Request<'a>,
         caller: Arc<Caller>,
         region: &'a Region,
-        csrf: String,
+        token: &'a Token,
     ) -> Self {
         let Request { uri, origin, query, form, is_post, .. } = request;
         let (base, path, is_post) = (format!("/console/{region}"), uri.path(), *is_post);
-        Self { services, origin, caller, region, base, path, query, form, is_post, csrf }
+        Self {
+            services: &*shared.services,
+            sessions: &shared.sessions,
+            origin,
+            token,
+            caller,
+            region,
+            base,
+            path,
+            query,
+            form,
+            is_post,
+            csrf: token.csrf(),
+            once: ids::hex("", 32),
+        }
     }
 
     /// Calls an operation as the signed-in principal. Null members of `input` are left out.
@@ -59,19 +79,36 @@ impl<'a> Context<'a> {
         operation: &str,
         input: Value,
     ) -> Result<T> {
-        self.call_replacing(service, operation, input, None).await
+        self.exchange(service, operation, input, None).await
     }
 
-    /// Like [`Self::call`], but if `policy` is given, the call fails unless the resource still has
-    /// that policy.
-    pub(crate) async fn call_replacing<T: DeserializeOwned>(
+    /// Like [`Self::call`], for the change that a form asks for. It fails if the same form was
+    /// submitted before, or if the stored value is no longer `replaced`.
+    pub(crate) async fn write<T: DeserializeOwned>(
         &self,
         service: &'static str,
         operation: &str,
         input: Value,
-        policy: Option<&str>,
+        replaced: Option<&str>,
     ) -> Result<T> {
-        let output = Box::pin(self.send(service, operation, input, policy)).await?;
+        if self.form.optional("once").is_some()
+            && !Box::pin(self.sessions.spend(self.token, &self.form.digest())).await?
+        {
+            let message = "This form was already sent, so it is not sent again. Check whether it \
+                           has taken effect before you repeat it.";
+            return Err(Error::new(Code::ConflictException, message).with_status(409));
+        }
+        self.exchange(service, operation, input, replaced).await
+    }
+
+    async fn exchange<T: DeserializeOwned>(
+        &self,
+        service: &'static str,
+        operation: &str,
+        input: Value,
+        replaced: Option<&str>,
+    ) -> Result<T> {
+        let output = Box::pin(self.send(service, operation, input, replaced)).await?;
         serde_json::from_slice(&output).map_err(Error::internal)
     }
 
@@ -80,7 +117,7 @@ impl<'a> Context<'a> {
         service: &'static str,
         operation: &str,
         mut input: Value,
-        replaced_policy: Option<&str>,
+        replaced: Option<&str>,
     ) -> Result<Output> {
         if let Some(members) = input.as_object_mut() {
             members.retain(|_, member| !member.is_null());
@@ -91,7 +128,7 @@ impl<'a> Context<'a> {
 
         let Origin { source_ip, user_agent, secure, .. } = *self.origin;
         let origin = Origin::new(source_ip, user_agent, secure);
-        let origin = Origin { console: true, replaced_policy, ..origin };
+        let origin = Origin { console: true, replaced, ..origin };
 
         let call = Call::new(operation, self.region, &self.caller, &origin, input);
         self.services.call(service, &call).await

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use casemate_aws_wire::limits::QUERY_PARAMETERS;
 use casemate_aws_wire::{Blob, Error, Result};
+use casemate_crypto::digest::sha256;
 use zeroize::Zeroizing;
 
 /// Name-value pairs in the order in which they were sent. The values are zeroized on drop, because
@@ -77,6 +78,12 @@ impl Fields {
         }
 
         Ok(Some(pairs).filter(|it| !it.is_empty()))
+    }
+
+    /// A hash of all names and values.
+    pub(crate) fn digest(&self) -> String {
+        let parts = self.pairs().flat_map(|(name, value)| [name, "\0", value, "\0"]);
+        hex::encode(&sha256(&Vec::from_iter(parts.map(str::as_bytes)))[..16])
     }
 
     pub(crate) fn days(&self) -> Result<u32> {

@@ -79,6 +79,10 @@ impl Display for Time {
 pub(crate) struct State(String);
 
 impl State {
+    pub(crate) fn new(name: &str) -> Self {
+        Self(name.into())
+    }
+
     pub(crate) fn is(&self, name: &str) -> bool {
         self.0 == name
     }
@@ -90,7 +94,7 @@ impl State {
                 "good"
             }
             "DEGRADED" | "FAILED" | "UNREACHABLE" | "NO_MAJORITY" | "DISK_FAILED" | "DISK_FULL"
-            | "Unavailable" => "bad",
+            | "Unavailable" | "NOT_WORKING" => "bad",
             "DELETED" | "DISCONNECTED" | "Disabled" | "Inactive" => "off",
             "UNINITIALIZED" | "INITIALIZED" => "warn",
             name if name.to_uppercase().starts_with("PENDING") => "warn",
@@ -147,6 +151,11 @@ pub(crate) fn distinct_principal(arn: &str) -> Cow<'_, str> {
 /// otherwise pass for a user of the same name.
 pub(crate) fn caller<'a>(arn: &'a str, account: &str) -> Cow<'a, str> {
     if arn.split(':').nth(4) == Some(account) { distinct_principal(arn) } else { arn.into() }
+}
+
+/// Names a resource as people know it, followed by its id.
+pub(crate) fn named(name: Option<&str>, id: &str) -> String {
+    name.map_or_else(|| id.into(), |name| format!("{name} ({id})"))
 }
 
 /// Encodes a DER SubjectPublicKeyInfo as PEM.

@@ -7,6 +7,7 @@
 //! single_sign_on       signing in through an OpenID Connect issuer
 //! pages                one module per page, with its actions; the markup is in templates/
 //! action, context      an API call that a form asks for; the principal and input of a request
+//! notices, complaint   what a page says after a success, and after a rejection
 //! request, response    the cookie and the CSRF check; headers and error statuses
 //! csv                  tables to download, in which every cell stays text
 //! sessions             sign-ins, shared by all front ends through the database
@@ -16,10 +17,12 @@
 
 mod action;
 mod assets;
+mod complaint;
 mod context;
 mod csv;
 mod fields;
 mod format;
+mod notices;
 mod pages;
 mod request;
 mod response;

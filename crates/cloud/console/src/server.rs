@@ -112,8 +112,7 @@ impl Console {
             _ => {
                 let region = Region::new(region);
                 self.check_region(&region)?;
-                let context =
-                    Context::new(&*self.shared.services, request, caller, &region, token.csrf());
+                let context = Context::new(&self.shared, request, caller, &region, token);
                 Box::pin(pages::serve(&context, page)).await
             }
         }

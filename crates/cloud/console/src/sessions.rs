@@ -15,6 +15,8 @@ use casemate_iam::{Caller, Iam, Origin};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::response::rejected;
+
 /// The table of sessions.
 pub const SCHEMA: Schema =
     Schema { component: "console", migrations: &[Migration::Tables(&[Session::TABLE])] };
@@ -23,6 +25,8 @@ const LINK_LIFETIME: Duration = Duration::from_mins(15);
 /// The most sessions and links that one access key can have. A further sign-in deletes the one that
 /// expires first.
 const SESSIONS_PER_KEY: usize = 20;
+/// How many of a session's latest forms are recognized if they are submitted again.
+const FORMS_REMEMBERED: usize = 32;
 const SESSIONS_CACHED: usize = 10_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -76,6 +80,9 @@ struct Session {
     /// example because the key was deactivated.
     access_key_version: (UnixMillis, u32),
     expires: UnixMillis,
+    /// The digests of the latest forms that asked for a change, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    forms: Vec<String>,
 }
 
 impl Record for Session {
@@ -142,6 +149,7 @@ impl Sessions {
             access_key_id: caller.access_key_id.clone(),
             access_key_version: caller.access_key_version,
             expires: UnixMillis::now() + lifetime,
+            forms: Vec::new(),
         };
 
         let mut transaction = self.database.begin_named(&session.access_key_id).await?;
@@ -162,6 +170,26 @@ impl Sessions {
 
     pub(crate) async fn end(&self, token: &Token) -> Result<()> {
         self.take(&token.derive("session")).await.map(drop)
+    }
+
+    /// Notes that the session submits the form with this digest. Returns `false` if it has done so
+    /// before, on any front end.
+    pub(crate) async fn spend(&self, token: &Token, form: &str) -> Result<bool> {
+        let id = token.derive("session");
+        let ended = || rejected("The session has ended.");
+        let found = self.cache.get_or_load(&id, || self.database.get(&id)).await?;
+
+        let mut transaction = self.database.begin_named(&found.ok_or_else(ended)?.scope()).await?;
+        let mut session = transaction.get::<Session>(&id).await?.ok_or_else(ended)?;
+        if session.forms.iter().any(|known| known == form) {
+            return Ok(false);
+        }
+
+        session.forms.insert(0, form.into());
+        session.forms.truncate(FORMS_REMEMBERED);
+        transaction.put(&session).await?;
+        transaction.commit().await?;
+        Ok(true)
     }
 
     /// Deletes a session or link and returns it. Of several concurrent callers, only one gets the

@@ -13,7 +13,7 @@ use super::content::Content;
 use super::identities::{self, Identity};
 use super::key_metadata::Key;
 use super::members::{self, Document, is_named, is_unique_id};
-use super::policy;
+use super::{aliases, policy};
 use crate::action::{Action, unknown_action};
 use crate::context::{Context, KMS, Pager};
 use crate::fields;
@@ -143,9 +143,10 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
         "remove" => {
             document.remove(group.sid, |it| it == principal);
             consequences.push(format!(
-                "This principal is no longer a key {}. It keeps any access that other statements, \
-                 IAM policies or grants give it.",
-                group.name
+                "This principal is no longer a key {} of {}. It keeps any access that other \
+                 statements, IAM policies or grants give it.",
+                group.name,
+                aliases::key_name(cx, id).await
             ));
             "Remove access"
         }

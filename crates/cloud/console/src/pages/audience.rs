@@ -47,6 +47,8 @@ pub(super) struct Principal {
     pub(super) is_unread: bool,
     abilities: Vec<Ability>,
     pub(super) reasons: Vec<String>,
+    /// The number of its grants, of which `reasons` may name only some.
+    pub(super) grants: usize,
 }
 
 /// One badge in the table: the actions of a column that are allowed under the same conditions.
@@ -133,6 +135,9 @@ impl Principal {
     }
 
     fn write(&self, table: &mut csv::Table<7>) {
+        let total = (self.grants > 1).then(|| format!("{} grants in all", self.grants));
+        let reasons = Vec::from_iter(self.reasons.iter().cloned().chain(total)).join("\n");
+
         for ability in &self.abilities {
             table.push([
                 &self.name,
@@ -141,7 +146,7 @@ impl Principal {
                 ability.badge(),
                 &ability.actions.join(" "),
                 &ability.conditions.join("\n"),
-                &self.reasons.join("\n"),
+                &reasons,
             ]);
         }
     }

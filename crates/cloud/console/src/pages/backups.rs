@@ -6,8 +6,9 @@ use casemate_aws_wire::{Region, Result};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::clusters;
 use super::content::Content;
-use crate::action::{Action, unknown_action};
+use crate::action::{Action, Stake, unknown_action};
 use crate::context::{CLOUDHSM, Context, Pager};
 use crate::format::{State, Time};
 
@@ -45,7 +46,25 @@ pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
     Content::new("Backups", &List { cx, backups, pager: cx.pager(next_token.as_deref()) })
 }
 
-pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
+/// Asks before `action` shortens the life of the backup `id`.
+async fn confirm(
+    cx: &Context<'_>,
+    action: Action,
+    (verb, consequence): (&'static str, &str),
+    id: &str,
+) -> Action {
+    let input = json!({ "Filters": { "backupIds": [id] } });
+    let listed = cx.call::<Backups>(CLOUDHSM, "DescribeBackups", input).await;
+    let Some(backup) = listed.ok().and_then(|mut it| it.backups.pop()) else {
+        return action.confirm(verb, id, consequence);
+    };
+
+    let cluster = clusters::name(cx, &backup.cluster_id).await;
+    let subject = format!("{id} of {cluster}, from {}", backup.create_timestamp);
+    action.confirm(verb, &subject, consequence).risking(Stake::KeyStore(backup.cluster_id))
+}
+
+pub(super) async fn action(cx: &Context<'_>) -> Result<Action> {
     let id = cx.form.text("backup");
     let call = |operation| Action::new(CLOUDHSM, operation, json!({ "BackupId": id }));
     let keep = |forever: bool| {
@@ -55,17 +74,16 @@ pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
 
     Ok(match cx.form.text("action") {
         "keep" => keep(true),
-        "expire" => keep(false).confirm(
-            "Let backup expire",
-            id,
-            "The backup will be deleted when it is older than its cluster's retention period, \
-             which it may already be.",
-        ),
-        "delete" => call("DeleteBackup").confirm(
-            "Delete backup",
-            id,
-            "The backup is deleted after 7 days. Until then you can cancel the deletion.",
-        ),
+        "expire" => {
+            let consequence = "The backup will be deleted when it is older than its cluster's \
+                               retention period, which it may already be.";
+            confirm(cx, keep(false), ("Let backup expire", consequence), id).await
+        }
+        "delete" => {
+            let consequence =
+                "The backup is deleted after 7 days. Until then you can cancel the deletion.";
+            confirm(cx, call("DeleteBackup"), ("Delete backup", consequence), id).await
+        }
         "undelete" => call("RestoreBackup"),
         _ => return Err(unknown_action()),
     })

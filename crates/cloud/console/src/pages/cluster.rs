@@ -8,9 +8,10 @@ use casemate_aws_wire::{Code, Error, Result};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::clusters::{Cluster, Hsm};
+use super::advice;
+use super::clusters::{self, Cluster, Hsm};
 use super::content::Content;
-use crate::action::{Action, unknown_action};
+use crate::action::{Action, Stake, unknown_action};
 use crate::context::{CLOUDHSM, Context};
 use crate::format::{self, State, Time};
 use crate::response::{self, Response};
@@ -196,10 +197,13 @@ impl Page<'_> {
     }
 
     fn configure_command(&self) -> String {
-        let serving = self.cluster.hsms.iter().filter(|hsm| {
-            !hsm.state.is("CREATE_IN_PROGRESS") && !hsm.state.is("DELETE_IN_PROGRESS")
-        });
-        let addresses: Vec<_> = serving.map(|hsm| hsm.eni_ip.as_str()).collect();
+        let mut serving = Vec::from_iter(&self.cluster.hsms);
+        serving.retain(|hsm| !hsm.state.is("CREATE_IN_PROGRESS"));
+        // The last HSMs go on serving while their deletion waits for a backup.
+        if !serving.iter().all(|hsm| hsm.state.is("DELETE_IN_PROGRESS")) {
+            serving.retain(|hsm| !hsm.state.is("DELETE_IN_PROGRESS"));
+        }
+        let addresses: Vec<_> = serving.iter().map(|hsm| hsm.eni_ip.as_str()).collect();
 
         // The command has only a placeholder for the key's hash. The provider serves this page, so
         // the customer must get the hash from their own verification of the attestation.
@@ -231,7 +235,41 @@ pub(super) async fn csr(cx: &Context<'_>, id: &str) -> Result<Response> {
     Ok(response::download(&format!("{id}.csr"), "application/pkcs10", csr))
 }
 
-pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
+/// Says what is lost with the HSM `id`. `cluster` is `None` if the caller may not describe it.
+fn effect_of_deleting_hsm(cluster: Option<&Cluster>, id: &str) -> &'static str {
+    let Some(cluster) = cluster else {
+        return "The HSM is zeroized. If it is the last one, the cluster serves no client until you \
+                add an HSM.";
+    };
+    let is = |state| cluster.state.is(state);
+
+    if cluster.hsms.iter().any(|hsm| hsm.hsm_id != id && hsm.state.is("ACTIVE")) {
+        "The HSM is zeroized, and its clients move to the other HSMs."
+    } else if is("INITIALIZED") || is("INITIALIZE_IN_PROGRESS") {
+        "The cluster's key is destroyed with its only HSM, because a cluster has no backup before \
+         it is activated. The next HSM has a new key, which needs a new certificate."
+    } else if is("UNINITIALIZED") {
+        "The cluster's key is destroyed with its only HSM. The next HSM has a new CSR."
+    } else {
+        "No other HSM is active, so the cluster serves no client until you add one. The last HSM \
+         is backed up first. The cluster's keys and users then exist only in its backups."
+    }
+}
+
+async fn hsm_deletion(cx: &Context<'_>, cluster_id: &str, id: &str) -> Action {
+    let cluster = clusters::find(cx, cluster_id).await;
+    let hsm = cluster.iter().flat_map(|it| &it.hsms).find(|it| it.hsm_id == id);
+    let zone = hsm.map(|it| format!(" in {}", it.availability_zone)).unwrap_or_default();
+    let name = cluster.as_ref().map_or_else(|| cluster_id.into(), Cluster::full_name);
+
+    let action =
+        Action::new(CLOUDHSM, "DeleteHsm", json!({ "ClusterId": cluster_id, "HsmId": id }));
+    let consequence = effect_of_deleting_hsm(cluster.as_ref(), id);
+    let action = action.confirm("Delete HSM", &format!("{id}{zone} of {name}"), consequence);
+    action.risking(Stake::KeyStore(cluster_id.into()))
+}
+
+pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
     let form = cx.form;
     let call = |operation, mut input: serde_json::Value| {
         input["ClusterId"] = id.into();
@@ -240,29 +278,28 @@ pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
 
     Ok(match form.text("action") {
         "add-hsm" => call("CreateHsm", json!({ "AvailabilityZone": form.text("zone") })),
-        "delete-hsm" => call("DeleteHsm", json!({ "HsmId": form.text("hsm") })).confirm(
-            "Delete HSM",
-            form.text("hsm"),
-            "The HSM is zeroized, and its clients move to the other HSMs. If it is the last one, \
-             an active cluster is backed up first and serves no client until you add an HSM.",
-        ),
+        "delete-hsm" => hsm_deletion(cx, id, form.text("hsm")).await,
         "initialize" => {
             let (signed, anchor) = (form.lines("certificate"), form.lines("trust_anchor"));
             call("InitializeCluster", json!({ "SignedCert": signed, "TrustAnchor": anchor }))
         }
         "retention" => {
             let policy = json!({ "Type": "DAYS", "Value": form.days()?.to_string() });
-            call("ModifyCluster", json!({ "BackupRetentionPolicy": policy })).confirm(
-                "Change backup retention",
-                id,
-                &format!("Backups that are older than {} days will be deleted.", form.days()?),
-            )
+            call("ModifyCluster", json!({ "BackupRetentionPolicy": policy }))
+                .confirm(
+                    "Change backup retention",
+                    &clusters::name(cx, id).await,
+                    &format!("Backups that are older than {} days will be deleted.", form.days()?),
+                )
+                .risking(Stake::KeyStore(id.into()))
         }
         "delete" => {
             let consequence = "The cluster and its security group are deleted. Its keys and users \
                                remain only in its backups, until those expire.";
             let action = call("DeleteCluster", json!({})).open("clusters");
-            action.confirm("Delete cluster", id, consequence).by_typing()
+            let action =
+                action.confirm("Delete cluster", &clusters::name(cx, id).await, consequence);
+            action.by_typing().risking(Stake::KeyStore(id.into()))
         }
         _ => return Err(unknown_action()),
     })

@@ -7,10 +7,11 @@ use casemate_aws_wire::{Error, Result};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::advice::Advice;
 use super::content::Content;
 use crate::action::{Action, unknown_action};
 use crate::context::{CLOUDHSM, Context, EC2, Pager};
-use crate::format::{State, Time};
+use crate::format::{self, State, Time};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -72,6 +73,23 @@ impl Cluster {
         self.name().unwrap_or(&self.cluster_id)
     }
 
+    /// The cluster's name and id.
+    pub(super) fn full_name(&self) -> String {
+        format::named(self.name(), &self.cluster_id)
+    }
+
+    /// The steps that the cluster and its HSMs wait for.
+    pub(super) fn advice(&self) -> Vec<Advice<'_>> {
+        let messages = self.hsms.iter().map(|hsm| &hsm.state_message).chain([&self.state_message]);
+        let mut all = Vec::new();
+        for advice in messages.flatten().filter_map(|it| Advice::parse(it)) {
+            if !all.contains(&advice) {
+                all.push(advice);
+            }
+        }
+        all
+    }
+
     pub(super) fn mode_label(&self) -> &'static str {
         if self.mode == "FIPS" { "FIPS" } else { "Non-FIPS" }
     }
@@ -108,6 +126,17 @@ pub(super) async fn in_states(cx: &Context<'_>, states: &[&str]) -> Result<Vec<C
             return Ok(clusters);
         }
     }
+}
+
+/// The cluster `id`, unless it is unknown or the principal may not describe it.
+pub(super) async fn find(cx: &Context<'_>, id: &str) -> Option<Cluster> {
+    let input = json!({ "Filters": { "clusterIds": [id] } });
+    cx.call::<Clusters>(CLOUDHSM, "DescribeClusters", input).await.ok()?.clusters.pop()
+}
+
+/// The name and id of the cluster `id`.
+pub(super) async fn name(cx: &Context<'_>, id: &str) -> String {
+    find(cx, id).await.map_or_else(|| id.into(), |it| it.full_name())
 }
 
 pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {

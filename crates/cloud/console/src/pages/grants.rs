@@ -7,11 +7,12 @@ use casemate_aws_wire::{Error, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::aliases;
 use super::content::Content;
 use super::key_metadata::Key;
 use crate::action::{Action, unknown_action};
 use crate::context::{Context, KMS, Pager};
-use crate::format::Time;
+use crate::format::{self, Time};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -57,7 +58,30 @@ pub(super) async fn show(cx: &Context<'_>, key: &Key) -> Result<Content> {
     Content::new("Grants", &List { cx, key, grants, pager: cx.pager(next_marker.as_deref()) })
 }
 
-pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
+/// Names the grant `id`, and says what its revocation takes away.
+async fn describe(cx: &Context<'_>, key_id: &str, id: &str) -> (String, String) {
+    let listed = cx.call::<Grants>(KMS, "ListGrants", json!({ "KeyId": key_id, "GrantId": id }));
+    let grant = listed.await.ok().and_then(|mut it| it.grants.pop());
+    let key = aliases::key_name(cx, key_id).await;
+    let Some(Grant { name, grantee_principal, operations, constraints, .. }) = grant else {
+        return (
+            id.into(),
+            format!("Its grantee loses what it allows with the key {key} at once."),
+        );
+    };
+
+    let limits = constraints.iter().map(|(name, value)| format!(", for {name} {value}"));
+    let consequence = format!(
+        "{grantee_principal} at once loses {} with the key {key}{}. It keeps any access that other \
+         grants or policies give it.",
+        operations.join(", "),
+        String::from_iter(limits)
+    );
+    let name = Some(name.as_str()).filter(|it| !it.is_empty());
+    (format::named(name, &format!("{id:.16}…")), consequence)
+}
+
+pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
     let form = cx.form;
     match form.text("action") {
         "create" if form.all("operation").is_empty() => {
@@ -77,11 +101,11 @@ pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
         }
         "revoke" => {
             let input = json!({ "KeyId": id, "GrantId": form.text("grant") });
-            let consequence = "The grantee loses the permissions of this grant at once.";
+            let (subject, consequence) = describe(cx, id, form.text("grant")).await;
             Ok(Action::new(KMS, "RevokeGrant", input).confirm(
                 "Revoke grant",
-                form.text("grant"),
-                consequence,
+                &subject,
+                &consequence,
             ))
         }
         _ => Err(unknown_action()),

@@ -6,10 +6,12 @@ use casemate_aws_wire::{Error, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::advice;
 use super::clusters::{self, Cluster};
 use super::content::Content;
 use super::identities::{self, Identity};
 use super::key_stores::{self, Store};
+use super::role::REVOCATION_POLICY;
 use crate::context::{Context, KMS};
 use crate::fields;
 use crate::format::Time;
@@ -124,19 +126,29 @@ impl Item {
     }
 
     fn of_store(store: &Store) -> Option<Self> {
-        let cause = store.connection_error_code.as_ref().map(|it| format!("{it}. "));
-        store.connection_state.is("FAILED").then(|| Self {
+        Some(Self {
             is_urgent: true,
             label: "Key store failed",
             name: store.custom_key_store_name.clone(),
-            path: "key-stores".into(),
-            text: cause.unwrap_or_default() + "Its keys cannot be used.",
+            path: format!("key-stores/{}", store.custom_key_store_id),
+            text: format!("Its keys cannot be used. {}", store.fault()?),
+        })
+    }
+
+    fn of_waiting_cluster(cluster: &Cluster) -> Option<Self> {
+        let reasons = Vec::from_iter(cluster.advice().iter().map(|it| it.reason));
+        (!reasons.is_empty()).then(|| Self {
+            is_urgent: true,
+            label: "Waits for you",
+            name: cluster.title().into(),
+            path: format!("clusters/{}", cluster.cluster_id),
+            text: reasons.join(". ") + ".",
         })
     }
 
     fn of_cluster(cluster: &Cluster) -> Option<Self> {
         let is_urgent = cluster.state.is("DEGRADED");
-        let message = cluster.state_message.as_deref().unwrap_or_default();
+        let message = advice::words(cluster.state_message.as_deref().unwrap_or_default());
         (is_urgent || cluster.hsms.iter().any(|it| it.state.is("DEGRADED"))).then(|| Self {
             is_urgent,
             label: "Cluster degraded",
@@ -167,12 +179,19 @@ struct Page<'a> {
     denied: Vec<&'static str>,
     failures: Vec<(&'static str, Error)>,
     items: Vec<Item>,
-    has_more_keys: bool,
+    /// For each list of due keys that is cut short: its filter, and what its keys have in common.
+    more_keys: Vec<(&'static str, &'static str)>,
+    /// The reason of the first denial, if a Deny statement caused it. No further policy would help.
+    explicit_denial: Option<String>,
     /// The URL that examines the policies of further keys, if some are left.
     more_policies: Option<String>,
 }
 
 impl Page<'_> {
+    fn is_revoked(&self) -> bool {
+        self.explicit_denial.as_ref().is_some_and(|it| it.contains(REVOCATION_POLICY))
+    }
+
     fn may_list_keys(&self) -> bool {
         self.sections.iter().any(|(path, ..)| *path == "keys")
     }
@@ -188,7 +207,12 @@ impl Page<'_> {
     ) -> Option<T> {
         match &read {
             Ok(content) => self.sections.push((path, title, size(content))),
-            Err(error) if is_denial(error) => self.denied.push(title),
+            Err(error) if is_denial(error) => {
+                self.denied.push(title);
+                if error.message.contains("with an explicit deny") {
+                    self.explicit_denial.get_or_insert_with(|| error.message.clone());
+                }
+            }
             Err(error) => self.failures.push((title, error.clone())),
         }
         read.ok()
@@ -196,9 +220,17 @@ impl Page<'_> {
 }
 
 pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
-    let (sections, denied, failures, items, has_more_keys) = Default::default();
-    let mut page =
-        Page { cx, sections, denied, failures, items, has_more_keys, more_policies: None };
+    let (sections, denied, failures, items, more_keys) = Default::default();
+    let mut page = Page {
+        cx,
+        sections,
+        denied,
+        failures,
+        items,
+        more_keys,
+        explicit_denial: None,
+        more_policies: None,
+    };
 
     let keys = cx.call::<Deadlines>(KMS, "ListKeyDeadlines", json!({})).await;
     if let Some(Deadlines { deletions, expiries, .. }) =
@@ -206,7 +238,11 @@ pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
     {
         page.items.extend(deletions.keys.iter().map(Item::of_deletion));
         page.items.extend(expiries.keys.iter().map(Item::of_expiry));
-        page.has_more_keys = deletions.truncated || expiries.truncated;
+        page.more_keys.extend(
+            deletions.truncated.then_some(("PendingDeletion", "that are pending deletion")),
+        );
+        page.more_keys
+            .extend(expiries.truncated.then_some(("Expiring", "whose material expires")));
 
         let input = json!({ "Query": "", "State": "PendingImport" });
         match cx.call::<Value>(KMS, "SearchKeys", input).await {
@@ -234,6 +270,7 @@ pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
     let clusters =
         page.add("clusters", "Clusters", clusters::in_states(cx, &EXISTING).await, Vec::len);
     page.items.extend(clusters.iter().flatten().filter_map(Item::of_cluster));
+    page.items.extend(clusters.iter().flatten().filter_map(Item::of_waiting_cluster));
 
     page.add("users", "Users", identities::all(cx, "ListUsers").await, Vec::len);
     let roles = page.add("roles", "Roles", identities::all(cx, "ListRoles").await, Vec::len);

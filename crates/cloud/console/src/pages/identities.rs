@@ -6,13 +6,12 @@ use askama::Template;
 use casemate_aws_wire::Result;
 use casemate_iam::policy::PolicyKind;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::content::Content;
 use super::documents;
 use super::members::{items, texts};
-use crate::action::{Action, Outcome};
+use crate::action::{Action, Stake};
 use crate::context::{Context, IAM, Pager};
 use crate::fields;
 use crate::format::Time;
@@ -34,6 +33,8 @@ pub(super) struct Identity {
     #[serde(alias = "UserName", alias = "RoleName")]
     pub(super) name: String,
     pub(super) arn: String,
+    #[serde(alias = "UserId", alias = "RoleId")]
+    id: String,
     pub(super) create_date: Time,
     pub(super) description: Option<String>,
     permissions_boundary: Option<Boundary>,
@@ -48,6 +49,13 @@ struct Boundary {
 }
 
 impl Identity {
+    /// The address of the events that name the user or role. Those of a user's role sessions have
+    /// only its unique id.
+    pub(super) fn events_url(&self, cx: &Context<'_>) -> String {
+        let query = [("kind", "all"), ("principal", &self.arn), ("principal", &self.id)];
+        format!("{}/events?{}", cx.base, fields::encode(query))
+    }
+
     /// The ARN of the permissions boundary.
     pub(super) fn boundary(&self) -> Option<&str> {
         self.permissions_boundary.as_ref().map(|it| it.permissions_boundary_arn.as_str())
@@ -129,11 +137,9 @@ pub(super) async fn roles(cx: &Context<'_>) -> Result<Content> {
     Content::new("Roles", &Roles { cx, roles, pager })
 }
 
-pub(super) async fn create_user(cx: &Context<'_>) -> Result<Outcome> {
-    let name = cx.form.text("name");
-    cx.call::<IgnoredAny>(IAM, "CreateUser", json!({ "UserName": name })).await?;
-    let query = fields::encode([("name", name), ("done", "CreateUser")]);
-    Ok(Outcome::Redirect(format!("{}/users/details?{query}", cx.base)))
+pub(super) fn creation(name: &str) -> Action {
+    let page = format!("users/details?{}", fields::encode([("name", name)]));
+    Action::new(IAM, "CreateUser", json!({ "UserName": name })).open(&page)
 }
 
 /// Returns the action that deletes a user or a role. `kind` is `User` or `Role`.
@@ -155,5 +161,6 @@ pub(super) fn deletion(kind: &'static str, name: &str) -> Action {
     );
 
     let action = Action::new(IAM, operation, json!({ format!("{kind}Name"): name }));
-    action.confirm(verb, name, &consequence).by_typing().deleting(kind).open(section)
+    let stake = Stake::Principal(kind, name.into());
+    action.confirm(verb, name, &consequence).by_typing().risking(stake).open(section)
 }

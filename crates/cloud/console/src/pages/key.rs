@@ -12,7 +12,7 @@ use super::content::Content;
 use super::key_metadata::Key;
 use super::usage::Usage;
 use super::{access, grants, import, policy, rotation, trial};
-use crate::action::{Action, unknown_action};
+use crate::action::{Action, Stake, unknown_action};
 use crate::context::{Context, KMS};
 use crate::format;
 use crate::response::{self, Response};
@@ -112,7 +112,7 @@ pub(super) async fn show(
         Tab::Policy => policy::show(cx, key, reply).await,
         Tab::Grants => grants::show(cx, key).await,
         Tab::Rotation => rotation::show(cx, key).await,
-        Tab::Import => import::show(cx, key, reply),
+        Tab::Import => import::show(cx, key).await,
         Tab::Trial => trial::show(cx, key, reply),
     };
     let tab = &tab.or_else(|error| Content::failure(&error))?;
@@ -170,46 +170,50 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
     let form = cx.form;
     let call = |operation| Action::new(KMS, operation, json!({ "KeyId": id }));
     let name = aliases::full_name(form.text("alias"));
-    let point =
-        |operation| Action::new(KMS, operation, json!({ "AliasName": name, "TargetKeyId": id }));
+    let stake = Stake::Key(id.into());
 
     Ok(match form.text("action") {
         "describe" => {
             let input = json!({ "KeyId": id, "Description": form.lines("description") });
             Action::new(KMS, "UpdateKeyDescription", input)
         }
-        "add-alias" => point("CreateAlias"),
-        "move-alias" => point("UpdateAlias").confirm(
-            "Move alias",
-            &name,
-            &format!("Applications that name this alias will use the key {id} from now on."),
-        ),
-        "delete-alias" => return aliases::action(cx),
+        "add-alias" => {
+            Action::new(KMS, "CreateAlias", json!({ "AliasName": name, "TargetKeyId": id }))
+        }
+        "move-alias" => return aliases::moving(cx, &name, id).await,
+        "delete-alias" => return aliases::action(cx, id).await,
         "tag" => {
             let tag = json!({ "TagKey": form.text("tag_key"), "TagValue": form.text("tag_value") });
             Action::new(KMS, "TagResource", json!({ "KeyId": id, "Tags": [tag] }))
         }
         "untag" => {
             let input = json!({ "KeyId": id, "TagKeys": [form.verbatim("tag")] });
-            let consequence =
-                "Policies that allow or deny access by this tag no longer apply to the key.";
+            let consequence = format!(
+                "Policies that allow or deny access by this tag no longer apply to the key {}.",
+                aliases::key_name(cx, id).await
+            );
             Action::new(KMS, "UntagResource", input).confirm(
                 "Remove tag",
                 form.text("tag"),
-                consequence,
+                &consequence,
             )
         }
         "enable" => call("EnableKey"),
         "disable" => {
             let consequence = effect_of_disabling(Key::describe(cx, id).await.ok().as_ref());
-            call("DisableKey").confirm("Disable key", id, &consequence).stopping_key()
+            let subject = aliases::key_name(cx, id).await;
+            call("DisableKey").confirm("Disable key", &subject, &consequence).risking(stake)
         }
         "delete" => {
             let days = form.days()?;
             let input = json!({ "KeyId": id, "PendingWindowInDays": days });
             let consequence = effect_of_deletion(Key::describe(cx, id).await.ok().as_ref(), days);
             let action = Action::new(KMS, "ScheduleKeyDeletion", input);
-            action.confirm("Schedule key deletion", id, &consequence).by_typing().stopping_key()
+            let subject = aliases::key_name(cx, id).await;
+            action
+                .confirm("Schedule key deletion", &subject, &consequence)
+                .by_typing()
+                .risking(stake)
         }
         "undelete" => call("CancelKeyDeletion"),
         _ => return Err(unknown_action()),

@@ -47,7 +47,6 @@ pub(super) struct Key {
     pub(super) valid_to: Option<Time>,
     /// Set while imported material is present.
     pub(super) expiration_model: Option<String>,
-    pub(super) current_key_material_id: Option<String>,
     #[serde(
         default,
         alias = "EncryptionAlgorithms",

@@ -28,18 +28,54 @@ pub(super) struct Store {
     pub(super) custom_key_store_name: String,
     pub(super) connection_state: State,
     pub(super) connection_error_code: Option<State>,
-    cloud_hsm_cluster_id: Option<String>,
+    /// Set if the cluster is deleted or has no active HSM, which does not change the state.
+    outage: Option<State>,
+    /// Unset if the principal may not list keys.
+    pub(super) key_count: Option<u64>,
+    pub(super) cloud_hsm_cluster_id: Option<String>,
     /// Set for an external key store.
     pub(super) xks_proxy_configuration: Option<Proxy>,
-    creation_date: Time,
+    pub(super) creation_date: Time,
+}
+
+impl Store {
+    /// The connection's state, except that a store without a working cluster is not `CONNECTED`.
+    pub(super) fn state(&self) -> State {
+        if self.outage.is_some() && self.connection_state.is("CONNECTED") {
+            return State::new("NOT_WORKING");
+        }
+        self.connection_state.clone()
+    }
+
+    /// Says why the store's keys cannot be used, and what to do.
+    pub(super) fn fault(&self) -> Option<String> {
+        let code = self.outage.as_ref().or(self.connection_error_code.as_ref())?;
+        let advice = if code.is("CLUSTER_NOT_FOUND") {
+            "Its cluster is deleted, so its keys' material exists only in backups, which expire. \
+             Restore a backup, and move the disconnected key store to the new cluster."
+        } else if code.is("INSUFFICIENT_CLOUDHSM_HSMS") {
+            "Its cluster has no active HSM. Add one. If the cluster has no HSM at all, its keys' \
+             material exists only in backups."
+        } else if self.cloud_hsm_cluster_id.is_some()
+            && (code.is("INVALID_CREDENTIALS") || code.is("USER_LOCKED_OUT"))
+        {
+            "KMS cannot log in as kmsuser. Disconnect the key store, give kmsuser a new password \
+             in the cluster, and enter that one."
+        } else {
+            return Some(format!(
+                "{code}. Disconnect the key store, correct the cause, and connect it again."
+            ));
+        };
+        Some(advice.into())
+    }
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Proxy {
-    uri_endpoint: String,
-    uri_path: String,
-    access_key_id: String,
+    pub(super) uri_endpoint: String,
+    pub(super) uri_path: String,
+    pub(super) access_key_id: String,
 }
 
 #[derive(Template)]
@@ -92,7 +128,7 @@ pub(super) fn external_form(cx: &Context<'_>) -> Result<Content> {
     Content::new("Create an external key store", &ExternalForm { cx })
 }
 
-fn credential(form: &Fields) -> Value {
+pub(super) fn credential(form: &Fields) -> Value {
     json!({
         "AccessKeyId": form.text("proxy_access_key_id"),
         "RawSecretAccessKey": form.text("proxy_secret"),
@@ -100,58 +136,24 @@ fn credential(form: &Fields) -> Value {
 }
 
 pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
-    let (form, id) = (cx.form, cx.form.text("store"));
-    let password = form.verbatim("kmsuser_password");
-    let call = |operation| Action::new(KMS, operation, json!({ "CustomKeyStoreId": id }));
-    Ok(match form.text("action") {
-        "create" => {
-            let input = json!({
-                "CustomKeyStoreName": form.text("name"),
-                "CloudHsmClusterId": form.text("cluster"),
-                "TrustAnchorCertificate": form.lines("trust_anchor"),
-                "KeyStorePassword": password,
-            });
-            Action::new(KMS, "CreateCustomKeyStore", input).open("key-stores")
-        }
-        "create-external" => {
-            let input = json!({
-                "CustomKeyStoreName": form.text("name"),
-                "CustomKeyStoreType": "EXTERNAL_KEY_STORE",
-                "XksProxyConnectivity": "PUBLIC_ENDPOINT",
-                "XksProxyUriEndpoint": form.text("endpoint"),
-                "XksProxyUriPath": form.text("path"),
-                "XksProxyAuthenticationCredential": credential(form),
-            });
-            Action::new(KMS, "CreateCustomKeyStore", input).open("key-stores")
-        }
-        "proxy" => {
-            let given =
-                form.optional("proxy_access_key_id").or_else(|| form.optional("proxy_secret"));
-            let input = json!({
-                "CustomKeyStoreId": id,
-                "XksProxyUriEndpoint": form.optional("endpoint"),
-                "XksProxyUriPath": form.optional("path"),
-                "XksProxyAuthenticationCredential": given.map(|_| credential(form)),
-            });
-            Action::new(KMS, "UpdateCustomKeyStore", input)
-        }
-        "password" => {
-            let input = json!({ "CustomKeyStoreId": id, "KeyStorePassword": password });
-            Action::new(KMS, "UpdateCustomKeyStore", input)
-        }
-        "connect" => call("ConnectCustomKeyStore"),
-        "disconnect" => call("DisconnectCustomKeyStore").confirm(
-            "Disconnect key store",
-            id,
-            "Its keys are unavailable, and nothing that they protect can be decrypted, until you \
-             connect it again.",
-        ),
-        "delete" => {
-            let consequence = "KMS forgets the key store and its password or credential. The \
-                               cluster or key manager is kept. A key store that still has keys \
-                               cannot be deleted.";
-            call("DeleteCustomKeyStore").confirm("Delete key store", id, consequence).by_typing()
-        }
+    let form = cx.form;
+    let input = match form.text("action") {
+        "create" => json!({
+            "CustomKeyStoreName": form.text("name"),
+            "CloudHsmClusterId": form.text("cluster"),
+            "TrustAnchorCertificate": form.lines("trust_anchor"),
+            "KeyStorePassword": form.verbatim("kmsuser_password"),
+        }),
+        "create-external" => json!({
+            "CustomKeyStoreName": form.text("name"),
+            "CustomKeyStoreType": "EXTERNAL_KEY_STORE",
+            "XksProxyConnectivity": "PUBLIC_ENDPOINT",
+            "XksProxyUriEndpoint": form.text("endpoint"),
+            "XksProxyUriPath": form.text("path"),
+            "XksProxyAuthenticationCredential": credential(form),
+        }),
         _ => return Err(unknown_action()),
-    })
+    };
+    let action = Action::new(KMS, "CreateCustomKeyStore", input);
+    Ok(action.open_created("key-stores", "/CustomKeyStoreId"))
 }

@@ -14,7 +14,9 @@ use crate::action::Outcome;
 use crate::context::{Context, KMS, Pager};
 use crate::services::KeyType;
 
-const STATES: [(&str, &str); 7] = [
+/// The choice among the states that lists the keys whose imported material has an expiry.
+const EXPIRING: &str = "Expiring";
+const STATES: [(&str, &str); 8] = [
     ("", "Any state"),
     ("Enabled", "Enabled"),
     ("Disabled", "Disabled"),
@@ -22,21 +24,22 @@ const STATES: [(&str, &str); 7] = [
     ("PendingReplicaDeletion", "Pending replica deletion"),
     ("PendingImport", "Pending import"),
     ("Unavailable", "Unavailable"),
+    (EXPIRING, "Material expires"),
 ];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Found {
-    keys: Vec<Entry>,
-    next_marker: Option<String>,
+pub(super) struct Found {
+    pub(super) keys: Vec<Entry>,
+    pub(super) next_marker: Option<String>,
     total_keys: u64,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Entry {
-    key_id: String,
-    aliases: Vec<String>,
+pub(super) struct Entry {
+    pub(super) key_id: String,
+    pub(super) aliases: Vec<String>,
     /// Unset if the principal may not describe the key.
     key_metadata: Option<Key>,
 }
@@ -46,7 +49,8 @@ struct Entry {
 struct List<'a> {
     cx: &'a Context<'a>,
     states: &'a [(&'a str, &'a str)],
-    found: &'a Found,
+    /// Unset if the search has failed.
+    found: Option<&'a Found>,
     pager: Pager,
 }
 
@@ -65,11 +69,20 @@ pub(super) async fn named_by(cx: &Context<'_>, alias: &str) -> Result<String> {
 }
 
 pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
-    let (query, state) = (cx.query.text("q"), cx.query.optional("state"));
-    let input = json!({ "Query": query, "State": state, "Marker": cx.marker() });
-    let found: &Found = &cx.call(KMS, "SearchKeys", input).await?;
-    let pager = cx.pager(found.next_marker.as_deref());
-    Content::new("Keys", &List { cx, states: &STATES, found, pager })
+    let state = cx.query.optional("state");
+    let input = json!({
+        "Query": cx.query.text("q"),
+        "State": state.filter(|it| *it != EXPIRING),
+        "MaterialExpires": (state == Some(EXPIRING)).then_some(true),
+        "CustomKeyStoreId": cx.query.optional("store"),
+        "Marker": cx.marker(),
+    });
+    let answer = cx.call::<Found>(KMS, "SearchKeys", input).await;
+
+    let found = answer.as_ref().ok();
+    let pager = cx.pager(found.and_then(|it| it.next_marker.as_deref()));
+    let page = Content::new("Keys", &List { cx, states: &STATES, found, pager })?;
+    Ok(page.rejecting(answer.err()))
 }
 
 #[derive(Template)]
@@ -86,7 +99,7 @@ pub(super) async fn form(cx: &Context<'_>) -> Result<Content> {
     // A principal who may not list key stores can still create a key outside them.
     let mut stores =
         key_stores::describe(cx).await.map(|it| it.custom_key_stores).unwrap_or_default();
-    stores.retain(|store| store.connection_state.is("CONNECTED"));
+    stores.retain(|store| store.state().is("CONNECTED"));
     let has_external_store = stores.iter().any(|store| store.xks_proxy_configuration.is_some());
 
     let usages = cx.key_types().chunk_by(|a, b| a.usage == b.usage);
@@ -124,7 +137,7 @@ pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {
         "XksKeyId": xks_key_id,
         "Origin": origin,
     });
-    let Described { key_metadata: key } = cx.call(KMS, "CreateKey", input).await?;
+    let Described { key_metadata: key } = cx.write(KMS, "CreateKey", input, None).await?;
 
     let (mut tab, mut done) = (if is_imported { "/import" } else { "" }, "CreateKey");
     if let Some(name) = alias {
@@ -134,5 +147,5 @@ pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {
         }
     }
 
-    Ok(Outcome::Redirect(format!("{}/keys/{}{tab}?done={done}", cx.base, key.key_id)))
+    Ok(Outcome::Done(format!("{}/keys/{}{tab}", cx.base, key.key_id), done))
 }

@@ -5,6 +5,7 @@
 //! redirected, and after a failure the page is shown again with the error.
 
 mod access;
+mod advice;
 mod aliases;
 mod audience;
 mod backups;
@@ -19,14 +20,17 @@ mod identities;
 mod import;
 mod key;
 mod key_metadata;
+mod key_store;
 mod key_stores;
 mod keys;
+mod materials;
 mod members;
 mod orphans;
 mod permissions;
 mod policy;
 mod role;
 mod rotation;
+mod store_keys;
 mod trial;
 mod usage;
 mod user;
@@ -38,9 +42,12 @@ use serde_json::Value;
 use self::content::Content;
 use self::key::Tab;
 use self::orphans::Orphans;
+use self::store_keys::StoreKeys;
 use self::usage::Dependents;
-use crate::action::{self, Confirmation, Outcome, unknown_action};
+use crate::action::{Confirmation, Outcome, Stake, unknown_action};
+use crate::complaint::Complaint;
 use crate::context::Context;
+use crate::notices;
 use crate::response::{self, Response, not_found};
 
 /// The navigation menu: the title of each group, with the paths and titles of its sections.
@@ -66,7 +73,7 @@ struct Layout<'a> {
     section: &'a str,
     content: &'a Content,
     notice: Option<&'a str>,
-    error: Option<&'a Error>,
+    error: Option<(&'a Error, Complaint)>,
 }
 
 #[derive(Template)]
@@ -76,26 +83,31 @@ struct Question<'a> {
     question: &'a Confirmation,
     dependents: Option<Dependents>,
     orphans: Option<Orphans>,
+    stores: Option<Result<Vec<StoreKeys>>>,
 }
 
 impl Question<'_> {
-    /// Whether the page warns that a key may be still in use, or may lose its last administrator.
-    /// No control gets the focus then, because on a phone that would scroll the warning out of
-    /// sight.
+    /// Whether the page warns that a key may be still in use, may lose its last administrator,
+    /// or may lose its key store. No control gets the focus then, because on a phone that would
+    /// scroll the warning out of sight.
     fn has_warning(&self) -> bool {
         self.dependents.as_ref().is_some_and(|it| it.usage.is_recent() || it.usage.last.is_err())
             || self.orphans.as_ref().is_some_and(|it| !it.is_clear())
+            || self.stores.as_ref().is_some_and(|it| !it.as_ref().is_ok_and(Vec::is_empty))
     }
 }
 
 async fn ask(cx: &Context<'_>, question: &Confirmation) -> Result<Content> {
-    let dependents =
-        if question.stops_key { Some(Dependents::read(cx, &question.subject).await) } else { None };
-    let orphans = match question.deleted_kind {
-        Some(kind) => Some(Orphans::read(cx, kind, &question.subject).await),
-        None => None,
-    };
-    Content::new(question.verb, &Question { cx, question, dependents, orphans })
+    let mut page = Question { cx, question, dependents: None, orphans: None, stores: None };
+    match &question.stake {
+        Some(Stake::Key(id)) => page.dependents = Some(Dependents::read(cx, id).await),
+        Some(Stake::Principal(kind, name)) => {
+            page.orphans = Some(Orphans::read(cx, kind, name).await);
+        }
+        Some(Stake::KeyStore(id)) => page.stores = Some(StoreKeys::read(cx, id).await),
+        None => {}
+    }
+    Content::new(question.verb, &page)
 }
 
 #[derive(Clone, Copy)]
@@ -113,6 +125,7 @@ enum Page<'a> {
     AccessList(&'a str),
     Aliases,
     KeyStores,
+    KeyStore(&'a str),
     NewKeyStore,
     NewExternalKeyStore,
     Users,
@@ -145,6 +158,7 @@ impl<'a> Page<'a> {
             ["key-stores"] => Self::KeyStores,
             ["key-stores", "new"] => Self::NewKeyStore,
             ["key-stores", "new", "external"] => Self::NewExternalKeyStore,
+            ["key-stores", id] => Self::KeyStore(id),
             ["users"] => Self::Users,
             // The name is in the query, because a user can be called `..`.
             ["users", "details"] => Self::User,
@@ -159,27 +173,27 @@ impl<'a> Page<'a> {
     async fn submit(self, cx: &Context<'_>) -> Result<Outcome> {
         let action = match self {
             Self::NewCluster => clusters::action(cx),
-            Self::Cluster(id) => cluster::action(cx, id),
-            Self::Backups => backups::action(cx),
+            Self::Cluster(id) => cluster::action(cx, id).await,
+            Self::Backups => backups::action(cx).await,
             Self::NewKey => return keys::create(cx).await,
             Self::Key(id, Tab::Overview) => key::action(cx, id).await,
             Self::Key(id, Tab::Access) => access::action(cx, id).await,
             Self::Key(id, Tab::Policy) => return policy::submit(cx, id).await,
             Self::Key(id, Tab::Import) => return import::submit(cx, id).await,
             Self::Key(id, Tab::Trial) => return trial::submit(cx, id).await,
-            Self::Key(id, Tab::Grants) => grants::action(cx, id),
-            Self::Key(id, Tab::Rotation) => rotation::action(cx, id),
-            Self::Aliases => aliases::action(cx),
-            Self::KeyStores | Self::NewKeyStore | Self::NewExternalKeyStore => {
-                key_stores::action(cx)
-            }
-            Self::Users => return identities::create_user(cx).await,
+            Self::Key(id, Tab::Grants) => grants::action(cx, id).await,
+            Self::Key(id, Tab::Rotation) => rotation::action(cx, id).await,
+            Self::Aliases => aliases::action(cx, cx.form.text("key")).await,
+            Self::NewKeyStore | Self::NewExternalKeyStore => key_stores::action(cx),
+            Self::KeyStore(id) => key_store::action(cx, id).await,
+            Self::Users => Ok(identities::creation(cx.form.text("name"))),
             Self::User => user::action(cx),
             Self::Role => role::action(cx),
             Self::Home
             | Self::Clusters
             | Self::Csr(_)
             | Self::Keys
+            | Self::KeyStores
             | Self::PublicKey(_)
             | Self::AccessList(_)
             | Self::Roles
@@ -205,6 +219,7 @@ impl<'a> Page<'a> {
             Self::AccessList(_) => Err(not_found()),
             Self::Aliases => aliases::list(cx).await,
             Self::KeyStores => key_stores::list(cx).await,
+            Self::KeyStore(id) => key_store::show(cx, id).await,
             Self::NewKeyStore => key_stores::form(cx).await,
             Self::NewExternalKeyStore => key_stores::external_form(cx),
             Self::Users => identities::users(cx).await,
@@ -238,7 +253,9 @@ pub(crate) async fn serve(cx: &Context<'_>, path: &str) -> Result<Response> {
             Err(error) => Err(error),
         },
         Some(page) if cx.is_post => match page.submit(cx).await {
-            Ok(Outcome::Redirect(location)) => return Ok(response::redirect(&location)),
+            Ok(Outcome::Done(location, operation)) => {
+                return Ok(response::redirect(&notices::announce(cx, &location, operation)));
+            }
             Ok(Outcome::Ask(question)) => ask(cx, &question).await,
             Ok(Outcome::Reply(reply)) => page.show(cx, &reply).await,
             Err(failure) => {
@@ -247,14 +264,18 @@ pub(crate) async fn serve(cx: &Context<'_>, path: &str) -> Result<Response> {
             }
         },
         Some(page) => {
-            notice = action::notice(cx.query.text("done"));
+            notice = notices::read(cx);
             page.show(cx, &Value::Null).await
         }
     };
 
     let content = content.or_else(|error| Content::failure(&error))?;
-    let status = error.as_ref().map_or(content.status, response::status_of);
+    let error = error.as_ref().or(content.error.as_ref());
+    let status = error.map_or(content.status, response::status_of);
     let section = section(path.split('/').next().unwrap_or_default());
-    let (navigation, error) = (&NAVIGATION, error.as_ref());
+
+    let sent = if cx.is_post { cx.form } else { cx.query };
+    let error = error.map(|it| (it, Complaint::new(it, |name| sent.verbatim(name).is_some())));
+    let navigation = &NAVIGATION;
     response::html(status, &Layout { cx, navigation, section, content: &content, notice, error })
 }

@@ -30,9 +30,11 @@ struct Editor<'a> {
     /// A digest of the validation's reply. The form sends it back to show that the user has seen
     /// these warnings.
     seen: String,
-    /// A digest of the stored policy. The form sends it back, so that saving can detect a
-    /// concurrent edit.
-    base: String,
+    /// A digest of the policy from which the user started. The form keeps it until it is saved, so
+    /// that saving can detect a concurrent edit.
+    base: &'a str,
+    /// A digest of the stored policy. A user who has seen a conflict can replace only this one.
+    stored: &'a str,
     /// Whether the stored policy has changed since the user opened the submitted form.
     is_outdated: bool,
     /// The warnings about the stored policy. They are shown only until a form is submitted.
@@ -57,8 +59,10 @@ pub(super) async fn read(cx: &Context<'_>, id: &str) -> Result<String> {
 pub(super) async fn show(cx: &Context<'_>, key: &Key, reply: &Value) -> Result<Content> {
     let policy = read(cx, &key.key_id).await?;
     let warnings = Vec::deserialize(&reply["Warnings"]).ok();
-    let (seen, base) = (digest(&reply.to_string()), digest(&policy));
-    let is_outdated = cx.is_post && cx.form.text("base") != base;
+    let seen = digest(&reply.to_string());
+    let stored = &digest(&policy);
+    let base = if cx.is_post { cx.form.text("base") } else { stored };
+    let is_outdated = base != stored;
 
     let faults = if cx.is_post {
         Vec::new()
@@ -70,7 +74,10 @@ pub(super) async fn show(cx: &Context<'_>, key: &Key, reply: &Value) -> Result<C
     // Programs often store a policy on one line, which is pretty-printed for editing.
     let tree = serde_json::from_str::<Value>(&policy).ok();
     let policy = tree.filter(|_| !policy.contains('\n')).map_or(policy, |tree| format!("{tree:#}"));
-    Content::new("Policy", &Editor { cx, key, policy, warnings, seen, base, is_outdated, faults })
+    Content::new(
+        "Policy",
+        &Editor { cx, key, policy, warnings, seen, base, stored, is_outdated, faults },
+    )
 }
 
 /// Validates the submitted policy, and saves it if the user asked for that.
@@ -78,9 +85,10 @@ pub(super) async fn show(cx: &Context<'_>, key: &Key, reply: &Value) -> Result<C
 /// The policy is saved only if the user has seen exactly these warnings, and the stored policy is
 /// still the one that they were editing. Otherwise the page is shown again.
 pub(super) async fn submit(cx: &Context<'_>, id: &str) -> Result<Outcome> {
-    let saves = match cx.form.text("action") {
-        "validate" => false,
-        "save" => true,
+    let expected = match cx.form.text("action") {
+        "validate" => None,
+        "save" => Some(cx.form.text("base")),
+        "replace" => Some(cx.form.text("stored")),
         _ => return Err(unknown_action()),
     };
 
@@ -89,9 +97,9 @@ pub(super) async fn submit(cx: &Context<'_>, id: &str) -> Result<Outcome> {
     let is_accepted =
         reply["Warnings"] == json!([]) || cx.form.text("seen") == digest(&reply.to_string());
 
-    if saves && is_accepted {
+    if let Some(expected) = expected.filter(|_| is_accepted) {
         let stored = read(cx, id).await?;
-        if cx.form.text("base") == digest(&stored) {
+        if expected == digest(&stored) {
             return Action::new(KMS, "PutKeyPolicy", input).replacing(stored).perform(cx).await;
         }
     }

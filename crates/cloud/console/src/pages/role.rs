@@ -15,7 +15,7 @@ use crate::context::{Context, IAM};
 use crate::response::not_found;
 
 /// The name that AWS's console gives the inline policy that revokes a role's sessions.
-const REVOCATION_POLICY: &str = "AWSRevokeOlderSessions";
+pub(super) const REVOCATION_POLICY: &str = "AWSRevokeOlderSessions";
 /// A revocation also covers the sessions that are issued this long after it. Until the policy is
 /// stored, an old session can still obtain a new one, and the front ends' clocks can differ.
 const REVOCATION_MARGIN: Duration = Duration::from_secs(30);

@@ -5,33 +5,19 @@ use casemate_aws_wire::Result;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::aliases;
 use super::content::Content;
 use super::key_metadata::Key;
+use super::materials::{Material, Materials};
 use crate::action::{Action, unknown_action};
 use crate::context::{Context, KMS, Pager};
-use crate::format::{State, Time};
+use crate::format::Time;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Schedule {
     rotation_period_in_days: Option<u32>,
     next_rotation_date: Option<Time>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Materials {
-    rotations: Vec<Material>,
-    next_marker: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Material {
-    key_material_id: String,
-    key_material_state: State,
-    rotation_date: Option<Time>,
-    rotation_type: Option<State>,
 }
 
 #[derive(Template)]
@@ -51,12 +37,7 @@ pub(super) async fn show(cx: &Context<'_>, key: &Key) -> Result<Content> {
     let (mut schedule, mut materials) = (Schedule::default(), Materials::default());
     if rotatable {
         schedule = cx.call(KMS, "GetKeyRotationStatus", json!({ "KeyId": key.key_id })).await?;
-        let input = json!({
-            "KeyId": key.key_id,
-            "IncludeKeyMaterial": "ALL_KEY_MATERIAL",
-            "Marker": cx.marker(),
-        });
-        materials = cx.call(KMS, "ListKeyRotations", input).await?;
+        materials = Materials::read(cx, &key.key_id, cx.marker()).await?;
     }
 
     let days = schedule.rotation_period_in_days.unwrap_or(365).to_string();
@@ -64,7 +45,7 @@ pub(super) async fn show(cx: &Context<'_>, key: &Key) -> Result<Content> {
     Content::new("Rotation", &Page { cx, key, rotatable, schedule, days, materials, pager })
 }
 
-pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
+pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
     let call = |operation| Action::new(KMS, operation, json!({ "KeyId": id }));
     Ok(match cx.form.text("action") {
         "enable" => {
@@ -74,7 +55,7 @@ pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
         "disable" => call("DisableKeyRotation"),
         "rotate" => call("RotateKeyOnDemand").confirm(
             "Rotate key",
-            id,
+            &aliases::key_name(cx, id).await,
             "New data is encrypted under new material, and existing data can still be decrypted. \
              This cannot be undone, and a key can be rotated on demand only 25 times.",
         ),

@@ -103,18 +103,20 @@ pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
         )
     };
 
+    let subject = &format!("{id} of the user {name}");
+
     Ok(match cx.form.text("action") {
         "create" => Action::new(IAM, "CreateAccessKey", json!({ "UserName": name })).stay(),
         "activate" => call("UpdateAccessKey", Some("Active")),
         "deactivate" => call("UpdateAccessKey", Some("Inactive")).confirm(
             "Deactivate access key",
-            id,
+            subject,
             "Calls and console sessions with this access key fail until you activate it again. \
              Temporary credentials that it has obtained stay valid.",
         ),
         "delete" => call("DeleteAccessKey", None).confirm(
             "Delete access key",
-            id,
+            subject,
             "It cannot be activated again. Temporary credentials that it has obtained stay valid.",
         ),
         "delete-user" => identities::deletion("User", name),

@@ -27,6 +27,8 @@ const DOWNLOAD_EVENTS_PER_SEARCH: usize = 10_000;
 /// A download starts no further search after this time.
 const DOWNLOAD_TIME: Duration = Duration::from_secs(10);
 
+const LINKED_FILTERS: [&str; 2] = ["caller", "principal"];
+
 const KINDS: [(&str, &str); 3] = [
     ("notable", "Changes and errors"),
     ("cryptographic", "Cryptographic calls"),
@@ -94,39 +96,61 @@ impl Found {
 #[template(path = "events.html")]
 struct List<'a> {
     cx: &'a Context<'a>,
-    kinds: &'a [(&'a str, &'a str)],
-    outcomes: &'a [(&'a str, &'a str)],
-    services: &'a [(&'a str, &'a str)],
-    search: &'a Search<'a>,
-    found: &'a Found,
-    /// The address of the CSV file, if the search can be downloaded.
-    download: Option<String>,
-    /// The address of the same search among all kinds of calls.
-    all_calls: String,
-    /// The address of the same search among all callers.
-    all_callers: String,
+    /// Unset if the search has failed.
+    answer: Option<&'a (Search<'a>, Found)>,
     pager: Pager,
 }
 
-pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
-    let search = &Search::read(cx).await?;
-    let found = &Found::read(cx, search, PAGE_EVENTS, cx.marker()).await?;
+impl List<'_> {
+    /// The value of a field of the form: as the search has understood it, or else as it was typed.
+    fn field(&self, name: &str) -> String {
+        let time = |it: Option<Time>| it.map(|it| it.field()).unwrap_or_default();
+        match (self.answer, name) {
+            (Some((search, _)), "key") => search.key.into(),
+            (Some((search, _)), "q") => search.words.clone(),
+            (Some((search, _)), "from") => time(search.from),
+            (Some((search, _)), "until") => time(search.until),
+            _ => self.cx.query.text(name).into(),
+        }
+    }
 
-    let filters = fields::encode(cx.query.pairs().filter(|(name, _)| *name != "after"));
-    let is_resolved = !matches!(search.target, Target::Unresolved(_));
-    let page = List {
-        cx,
-        kinds: &KINDS,
-        outcomes: &OUTCOMES,
-        services: &SERVICES,
-        search,
-        found,
-        download: is_resolved.then(|| format!("{}/events/csv?{filters}", cx.base)),
-        all_calls: cx.url(&["kind", "after"], &[("kind", "all")]),
-        all_callers: cx.url(&["caller", "after"], &[]),
-        pager: cx.pager(found.next_token.as_deref()),
-    };
-    Content::new("Event history", &page)
+    /// The filters that only a link can set. The form keeps them.
+    fn hidden(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.cx.query.pairs().filter(|(name, _)| LINKED_FILTERS.contains(name))
+    }
+
+    /// The address of the CSV file, if the search can be downloaded.
+    fn download(&self) -> Option<String> {
+        let (search, _) = self.answer?;
+        let filters = fields::encode(self.cx.query.pairs().filter(|(name, _)| *name != "after"));
+        let is_resolved = !matches!(search.target, Target::Unresolved(_));
+        is_resolved.then(|| format!("{}/events/csv?{filters}", self.cx.base))
+    }
+
+    /// The address of the same search among all kinds of calls.
+    fn all_calls(&self) -> String {
+        self.cx.url(&["kind", "after"], &[("kind", "all")])
+    }
+
+    /// The address of the same search without the filter `name`.
+    fn without(&self, name: &str) -> String {
+        self.cx.url(&[name, "after"], &[])
+    }
+}
+
+async fn answer_search<'a>(cx: &Context<'a>) -> Result<(Search<'a>, Found)> {
+    let search = Search::read(cx).await?;
+    let found = Found::read(cx, &search, PAGE_EVENTS, cx.marker()).await?;
+    Ok((search, found))
+}
+
+pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
+    let result = answer_search(cx).await;
+
+    let answer = result.as_ref().ok();
+    let pager = cx.pager(answer.and_then(|(_, found)| found.next_token.as_deref()));
+    let page = Content::new("Event history", &List { cx, answer, pager })?;
+    Ok(page.rejecting(result.err()))
 }
 
 /// Returns the matching events as a CSV file, whose last row says what the file covers. If

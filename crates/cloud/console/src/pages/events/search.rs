@@ -28,6 +28,8 @@ pub(super) struct Search<'a> {
     pub(super) words: String,
     /// The exact ARN of the only caller whose events are wanted.
     pub(super) caller: Option<&'a str>,
+    /// The ARN and the unique id of the user or role that the events must name, or nothing.
+    pub(super) principal: Vec<&'a str>,
     pub(super) kind: &'a str,
     pub(super) outcome: &'a str,
     service: &'a str,
@@ -60,8 +62,9 @@ fn key_and_words<'a>(key: &'a str, words: &'a str) -> (&'a str, String) {
     (key, words.join(" "))
 }
 
-fn parse_time(text: &str) -> Result<Time> {
-    let invalid = || Error::validation("Write a time as YYYY-MM-DD or YYYY-MM-DDTHH:MM:SS.");
+fn parse_time(text: &str, label: &str) -> Result<Time> {
+    let invalid =
+        || Error::validation(format!("Write the {label} as YYYY-MM-DD or YYYY-MM-DDTHH:MM:SS."));
     Timestamp::parse(text).map(Time).ok_or_else(invalid)
 }
 
@@ -72,7 +75,7 @@ fn parse_end(text: &str) -> Result<Time> {
         1 => 59,
         _ => 0,
     };
-    let Time(Timestamp(start)) = parse_time(text)?;
+    let Time(Timestamp(start)) = parse_time(text, "end time")?;
     Ok(Time(Timestamp(start + Duration::from_secs(rest))))
 }
 
@@ -81,8 +84,8 @@ fn parse_end(text: &str) -> Result<Time> {
 fn check_region(cx: &Context<'_>, key: &str) -> Result<()> {
     match Arn::parse(&key.to_ascii_lowercase()) {
         Some(Arn { region, .. }) if *region != **cx.region => Err(Error::validation(format!(
-            "This ARN is in the region \"{region}\", and this event history covers only {}. \
-             Search in the key's own region.",
+            "This key or alias is in the region \"{region}\", and this event history covers only \
+             {}. Search in the key's own region.",
             cx.region
         ))),
         _ => Ok(()),
@@ -111,10 +114,11 @@ impl<'a> Search<'a> {
             key,
             words,
             caller: query.optional("caller"),
+            principal: query.all("principal"),
             kind: query.optional("kind").unwrap_or("notable"),
             outcome: query.optional("outcome").unwrap_or("any"),
             service: query.text("service"),
-            from: query.optional("from").map(parse_time).transpose()?,
+            from: query.optional("from").map(|it| parse_time(it, "start time")).transpose()?,
             until: query.optional("until").map(parse_end).transpose()?,
             console_reads: query.optional("console").is_some(),
             target: target(cx, key).await,
@@ -160,6 +164,7 @@ impl<'a> Search<'a> {
                 "Service": self.service,
                 "Text": text.trim(),
                 "Caller": self.caller,
+                "Principal": self.principal,
                 "ConsoleReads": self.console_reads,
             },
             "Resource": resource,
