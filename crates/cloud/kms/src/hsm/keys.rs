@@ -37,6 +37,7 @@ pub(crate) const fn functions(spec: Spec, usage: Usage) -> &'static [A] {
 }
 
 /// The template for a sensitive, non-extractable token key that permits only `functions`.
+/// The key is neither modifiable nor copyable, so that a thief of KMS's login cannot give it others.
 pub(crate) fn template(spec: Spec, functions: &[A], label: &str) -> Attributes {
     let all: &[A] = match spec.pair() {
         Some(_) => &[A::Decrypt, A::Sign, A::Unwrap, A::Derive, A::Decapsulate],
@@ -44,6 +45,7 @@ pub(crate) fn template(spec: Spec, functions: &[A], label: &str) -> Attributes {
     };
     let key = Attributes::new().token(true).label(label).extractable(false);
     let key = key.with_flag(A::Sensitive, true);
+    let key = key.with_flag(A::Modifiable, false).with_flag(A::Copyable, false);
     all.iter()
         .fold(key, |key, function| key.with_flag(*function, functions.contains(function)))
 }
