@@ -116,5 +116,6 @@ pub fn this_hsm(machine: u64, random: &mut Random) -> ThisHsm {
         zone: (machine % 3 + 1).to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protection: "simulated".to_owned(),
+        has_pool_key: false,
     }
 }

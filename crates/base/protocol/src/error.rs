@@ -441,6 +441,12 @@ pub enum Error {
     ClaimInvalid,
     #[error("the host does not accept this claim's custody or way of sealing")]
     ClaimUnsuitable,
+    #[error(
+        "the other HSM is not signed by this HSM's pool key: only the pool's own hosts get keys"
+    )]
+    NotPoolHost,
+    #[error("under a pool key, a recipient of backups must be named by root on this HSM's host")]
+    RecipientNotNamed,
     #[error("the backup is no longer in progress on this HSM: start it again")]
     BackupUnknown,
     #[error(
@@ -688,6 +694,8 @@ impl Error {
             Self::ClaimStopped => row(362, Class::Elsewhere),
             Self::ClaimInvalid => row(363, Class::Never),
             Self::ClaimUnsuitable => row(364, Class::Never),
+            Self::NotPoolHost => row(365, Class::Never),
+            Self::RecipientNotNamed => row(366, Class::Never),
 
             Self::Unknown { code, .. } => row(code, Class::Never),
         }
@@ -960,6 +968,8 @@ impl Error {
             362 => Self::ClaimStopped,
             363 => Self::ClaimInvalid,
             364 => Self::ClaimUnsuitable,
+            365 => Self::NotPoolHost,
+            366 => Self::RecipientNotNamed,
 
             _ => Self::Unknown { code, argument, retry },
         }

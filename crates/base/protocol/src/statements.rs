@@ -114,6 +114,19 @@ pub fn escrow_rotation(cluster: ClusterId, incarnation: Incarnation, generation:
         .finish()
 }
 
+/// What the pool key signs for a daemon on one of the pool's hosts: the daemon's own keys.
+#[must_use]
+pub fn pool_host(request: &JoinRequest) -> Vec<u8> {
+    Writer::new("casemate/pool-host/v1").bytes(&module(request)).finish()
+}
+
+/// What the pool key signs to state that one service cluster holds both escrow keys, and that
+/// `next` was the newer one.
+#[must_use]
+pub fn escrow_succession(current: &[u8], next: &[u8]) -> Vec<u8> {
+    Writer::new("casemate/escrow-succession/v1").bytes(current).bytes(next).finish()
+}
+
 /// The context for sealing the cluster's secrets to an admitted HSM: the sender, the recipient and its keys.
 #[must_use]
 pub fn handover(

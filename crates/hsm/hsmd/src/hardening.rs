@@ -85,6 +85,7 @@ pub(crate) fn switch_to(user: &User) -> Result<(), HardeningError> {
 pub(crate) fn sandbox(
     mode: Sandbox,
     data: &Path,
+    readable: Option<&Path>,
     peer_ports: &[u16],
     standby: bool,
 ) -> Result<(), HardeningError> {
@@ -94,7 +95,7 @@ pub(crate) fn sandbox(
         tracing::warn!("no sandbox: a test wants none");
         return Ok(());
     }
-    let restricted = restrict(data, peer_ports).map_err(|error| error.to_string());
+    let restricted = restrict(data, readable, peer_ports).map_err(|error| error.to_string());
     let filtered =
         seccomp::restrict(!peer_ports.is_empty(), standby).map_err(|error| error.to_string());
     for (part, result) in [("landlock", restricted), ("seccomp", filtered)] {
@@ -119,14 +120,19 @@ enum SandboxError {
     NotEnforced,
 }
 
-/// Allows only the data directory and, where the kernel can filter them, connections to peer ports.
-fn restrict(data: &Path, peer_ports: &[u16]) -> Result<(), SandboxError> {
+/// Allows only the data directory, reading the files in `readable` and, where the kernel can filter them, connections
+/// to peer ports.
+fn restrict(data: &Path, readable: Option<&Path>, peer_ports: &[u16]) -> Result<(), SandboxError> {
     let all = AccessFs::from_all(ABI::V2);
     let mut rules = Ruleset::default()
         .handle_access(all)?
         .handle_access(AccessNet::ConnectTcp)?
         .create()?
         .add_rule(PathBeneath::new(PathFd::new(data)?, all))?;
+    // A missing directory must not cost the daemon its sandbox.
+    if let Some(directory) = readable.and_then(|it| PathFd::new(it).ok()) {
+        rules = rules.add_rule(PathBeneath::new(directory, AccessFs::ReadFile))?;
+    }
     for port in peer_ports {
         rules = rules.add_rule(NetPort::new(*port, AccessNet::ConnectTcp))?;
     }

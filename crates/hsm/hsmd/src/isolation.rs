@@ -123,6 +123,7 @@ mod tests {
             zone: "1".to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             protection: String::new(),
+            has_pool_key: false,
         };
         let settings = Settings::default();
         let (secrets, _) =

@@ -10,6 +10,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 mod approved_tls;
 mod attester;
@@ -49,6 +50,7 @@ mod zeroize;
 use casemate_log::{FlushAtExit, say};
 use configuration::Configuration;
 use probe::Probe;
+use provider_port::PoolKey;
 use start::StartError;
 
 #[global_allocator]
@@ -64,6 +66,8 @@ Options:
       --witness      Run as a witness, which votes but holds no keys
       --probe KIND   Ask the running daemon at `probe_socket`; exit with 0 if it is live or ready
       --reseal       Move the secrets from `previous_sealing` to `sealing`, check them, and exit
+      --pool-key FILE         Give keys only to the hosts that have this pool key
+      --pool-recipients FILE  The fingerprints of the keys that may become recipients of backups
   -h, --help         Print help
       --version      Print version
 
@@ -73,7 +77,7 @@ Exit codes: 0 stopped, 1 failed, 2 invalid configuration, 3 corrupt data or fenc
 /// The parsed command line.
 enum Command {
     /// The configuration file, and whether `--witness` was given.
-    Serve(PathBuf, bool),
+    Serve(PathBuf, bool, PoolFiles),
     Probe(PathBuf, bool, Probe),
     Reseal(PathBuf, bool),
     /// The daemon's own child process, with the user to switch to.
@@ -82,6 +86,13 @@ enum Command {
     Help,
     /// What is wrong with the arguments.
     Invalid(String),
+}
+
+/// The files of `--pool-key` and `--pool-recipients`.
+#[derive(Default)]
+struct PoolFiles {
+    key: Option<PathBuf>,
+    recipients: Option<PathBuf>,
 }
 
 fn parse_arguments() -> Command {
@@ -96,11 +107,14 @@ fn parse_arguments() -> Command {
     arguments.retain(|argument| argument != "--reseal");
     let reseal = arguments.len() != others;
     let (mut path, mut probe) = (None, None);
+    let mut pool = PoolFiles::default();
     for option in arguments.chunks(2) {
         match (option[0].to_str(), option.get(1)) {
             (Some("--config"), Some(file)) if path.is_none() => path = Some(PathBuf::from(file)),
             (Some("--probe"), Some(kind)) if kind == "live" => probe = Some(Probe::Live),
             (Some("--probe"), Some(kind)) if kind == "ready" => probe = Some(Probe::Ready),
+            (Some("--pool-key"), Some(file)) => pool.key = Some(file.into()),
+            (Some("--pool-recipients"), Some(file)) => pool.recipients = Some(file.into()),
             (Some("--version"), None) if all == 1 => return Command::Version,
             (Some(resolver::child::FLAG), user) => {
                 return Command::Resolver(user.map(|name| name.to_string_lossy().into_owned()));
@@ -118,7 +132,10 @@ fn parse_arguments() -> Command {
         Some(_) if reseal => Command::Invalid("--probe cannot be used with --reseal".into()),
         None if reseal => Command::Reseal(path, witness),
         Some(probe) => Command::Probe(path, witness, probe),
-        None => Command::Serve(path, witness),
+        None if pool.key.is_none() && pool.recipients.is_some() => {
+            Command::Invalid("--pool-recipients needs --pool-key".into())
+        }
+        None => Command::Serve(path, witness, pool),
     }
 }
 
@@ -141,9 +158,10 @@ fn main() -> ExitCode {
     let _flush = FlushAtExit;
     let command = parse_arguments();
     let reseal = matches!(command, Command::Reseal(..));
-    let (path, witness, probe) = match command {
-        Command::Serve(path, witness) | Command::Reseal(path, witness) => (path, witness, None),
-        Command::Probe(path, witness, probe) => (path, witness, Some(probe)),
+    let (path, witness, probe, pool) = match command {
+        Command::Serve(path, witness, pool) => (path, witness, None, pool),
+        Command::Reseal(path, witness) => (path, witness, None, PoolFiles::default()),
+        Command::Probe(path, witness, probe) => (path, witness, Some(probe), PoolFiles::default()),
         Command::Resolver(user) => {
             return ExitCode::from(u8::from(resolver::child::run(user.as_deref()).is_err()));
         }
@@ -160,7 +178,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let configuration = match Configuration::load(&path, witness) {
+    let mut configuration = match Configuration::load(&path, witness) {
         Ok(configuration) => configuration,
         Err(error) => {
             report(&hints::with_keys(&error.to_string(), &path), hints::of_configuration(&error));
@@ -175,6 +193,13 @@ fn main() -> ExitCode {
         let (passed, answer) = probe.ask(socket);
         println!("{answer}");
         return ExitCode::from(u8::from(!passed));
+    }
+    match pool.key.map_or(Ok(None), |key| PoolKey::read(&key, pool.recipients)) {
+        Ok(key) => configuration.pool_key = key.map(Arc::new),
+        Err(cause) => {
+            report(&cause, None);
+            return ExitCode::from(2);
+        }
     }
     log::start(&configuration);
     let outcome = match (&configuration.standby, configuration.witness) {

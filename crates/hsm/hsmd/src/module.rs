@@ -50,6 +50,7 @@ pub(crate) fn this(configuration: &Configuration, provider: &SealingProvider) ->
         zone: configuration.zone.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protection: provider.name().to_owned(),
+        has_pool_key: configuration.pool_key.is_some(),
     }
 }
 

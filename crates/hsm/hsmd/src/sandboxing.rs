@@ -42,12 +42,13 @@ impl<'a> Unconfined<'a> {
 
     /// Drops privileges and enters the sandbox. Must run before any other thread starts.
     pub(crate) fn confine(self) -> Result<(), StartError> {
-        let Configuration { data_directory, sandbox, standby, .. } = self.configuration;
+        let Configuration { data_directory, sandbox, standby, pool_key, .. } = self.configuration;
         let probes = self.bind_probe_socket()?;
         hardening::become_user(self.user, data_directory)?;
         hardening::sandbox(
             *sandbox,
             data_directory,
+            pool_key.as_ref().and_then(|it| it.recipients_directory()),
             &self.configuration.peer_ports(),
             standby.is_some(),
         )?;

@@ -250,8 +250,8 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let disk: Arc<dyn Disk> = Arc::new(disk);
     process.confine()?;
     let stop = wait_for_signals(signals)?;
-    let progress = ProviderPort::start(provider_port, &configuration.data_directory, None)
-        .map_err(StartError::Thread)?;
+    let progress =
+        ProviderPort::start(provider_port, configuration, None).map_err(StartError::Thread)?;
     let filter = SourceFilter::default();
     serve(configuration, Confined { provider, clients, disk, tpm, progress, filter }, ports, stop)
 }

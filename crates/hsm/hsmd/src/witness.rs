@@ -49,7 +49,7 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     process.confine()?;
     let (_sender, signals) = wait_for_signals(signals)?;
     let progress =
-        ProviderPort::start(provider_port, directory, None).map_err(StartError::Thread)?;
+        ProviderPort::start(provider_port, configuration, None).map_err(StartError::Thread)?;
     serve(configuration, &provider, disk, listener, &progress, &signals)
 }
 

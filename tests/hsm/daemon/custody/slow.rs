@@ -128,6 +128,7 @@ fn planted_keys_never_get_evidence() {
         zone: "a".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protection: String::new(),
+        has_pool_key: false,
     };
     let cluster_key = first.port().health().unwrap().custody.unwrap().cluster_key_sha256;
     let known = Joiner::attested(this, cluster_key.try_into().unwrap()).unwrap().export();

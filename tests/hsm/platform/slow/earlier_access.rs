@@ -101,6 +101,7 @@ fn keys_that_were_sealed_under_an_earlier_key_get_no_evidence() {
         zone: "a".to_owned(),
         version,
         protection: String::new(),
+        has_pool_key: false,
     };
     for (file, keys, role) in [
         ("module.joining", Joiner::attested(this, digest).unwrap().export(), ""),

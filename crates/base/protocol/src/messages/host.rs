@@ -149,4 +149,10 @@ pub struct Host {
     /// The daemon's release.
     #[prost(string, tag = "7")]
     pub version: String,
+    /// SHA-256 of its pool key's SubjectPublicKeyInfo; empty without a pool key.
+    #[prost(bytes = "vec", tag = "8")]
+    pub pool_key_sha256: Vec<u8>,
+    /// SHA-256 of each public key that its root has named as a recipient of backups.
+    #[prost(bytes = "vec", repeated, tag = "9")]
+    pub recipients_sha256: Vec<Vec<u8>>,
 }

@@ -7,6 +7,13 @@ use super::{AddHsm, Custody, Empty, Initialize, JoinRequest, RemoveHsm, Restore,
 /// The name under which backups list the installation's escrow key.
 pub const ESCROW_RECIPIENT: &str = "provider escrow";
 
+/// SHA-256 of a recipient's public key for which no private key has ever been known. It replaces
+/// unwanted recipients, because a cluster's list cannot be emptied.
+pub const NO_RECIPIENT_SHA256: [u8; 32] = [
+    0x01, 0x0e, 0xd2, 0x94, 0xf5, 0xba, 0x0d, 0x7b, 0x73, 0x47, 0x7b, 0x60, 0xe7, 0x19, 0x33, 0xb2,
+    0x4c, 0xad, 0x2a, 0x20, 0x34, 0x44, 0xe9, 0xe9, 0xba, 0x81, 0xb7, 0xd4, 0x94, 0xd4, 0x52, 0x64,
+];
+
 /// The context under which exported escrow seeds are sealed.
 pub const ESCROW_SEEDS_CONTEXT: &[u8] = b"casemate/escrow-seeds/v1";
 
@@ -66,6 +73,20 @@ pub enum Operation {
     /// Answered by a number if the cluster has that seed already.
     #[prost(message, tag = "12")]
     ImportEscrowSeed(RotateEscrowKey),
+}
+
+/// The part of a frame that concerns the pool key. Its field numbers are disjoint from those of
+/// [`Request`]. It is no part of a [`Write`], because it never enters the log.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PoolRequest {
+    /// The pool key's signature for the frame's write. An admission and a rewrap need the
+    /// [`Health::pool_signature`] of their HSM, and a new escrow key needs an approval.
+    #[prost(bytes = "vec", tag = "140")]
+    pub signature: Vec<u8>,
+    /// In a frame without an operation: one of this service cluster's escrow keys. Answered by the
+    /// pool key's signature over [`crate::statements::escrow_succession`] from there to the newest.
+    #[prost(bytes = "vec", tag = "141")]
+    pub approve_successor_of: Vec<u8>,
 }
 
 /// Whether a cluster has every write of a backup.
@@ -315,4 +336,10 @@ pub struct Health {
     /// Its image's measurement, unverified; empty if its host is not measured.
     #[prost(bytes = "vec", tag = "16")]
     pub measurement: Vec<u8>,
+    /// The SubjectPublicKeyInfo of its pool key; empty without one.
+    #[prost(bytes = "vec", tag = "17")]
+    pub pool_key: Vec<u8>,
+    /// That key's signature over [`crate::statements::pool_host`], while it is joining or empty.
+    #[prost(bytes = "vec", tag = "18")]
+    pub pool_signature: Vec<u8>,
 }

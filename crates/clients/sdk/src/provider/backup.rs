@@ -103,10 +103,21 @@ impl Connection {
         target: &JoinRequest,
         authority: &Authority,
     ) -> Result<Vec<u8>> {
+        self.rewrap_for_pool_hsm(header, target, &[], authority)
+    }
+
+    /// Like [`Self::rewrap`], with the [`super::Health::pool_signature`] that `target` reports.
+    pub fn rewrap_for_pool_hsm(
+        &mut self,
+        header: &[u8],
+        target: &JoinRequest,
+        pool_signature: &[u8],
+        authority: &Authority,
+    ) -> Result<Vec<u8>> {
         let statement = statements::restore(&digest::sha256(&[header]), target, false);
         let signature = authority.sign(&statement)?;
         let request = Rewrap { header: header.to_vec(), target: Some(target.clone()), signature };
-        match self.write(Change::Rewrap(request))? {
+        match self.write_vouched(Change::Rewrap(request), pool_signature)? {
             Answer::Rewrapped(key) => Ok(key),
             _ => Err(ProviderError::UnexpectedReply),
         }

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use casemate_crypto::Secret;
 use casemate_protocol::frame;
-use casemate_protocol::messages::provider::{Change, MESSAGE_BYTES_MAX, Operation, Request, Write};
+use casemate_protocol::messages::provider::{
+    Change, MESSAGE_BYTES_MAX, Operation, PoolRequest, Request, Write,
+};
 use casemate_protocol::messages::{Answer, Reply, admission, host};
 use prost::Message as _;
 use rustls::pki_types::pem::PemObject as _;
@@ -72,7 +74,14 @@ impl Connection {
     }
 
     pub(super) fn write(&mut self, change: Change) -> Result<Answer> {
-        self.call(Operation::Write(Box::new(Write { change: Some(change) })))
+        self.write_vouched(change, &[])
+    }
+
+    /// Like [`Self::write`], with the pool key's signature that a daemon with such a key demands.
+    pub(super) fn write_vouched(&mut self, change: Change, signature: &[u8]) -> Result<Answer> {
+        let write = Operation::Write(Box::new(Write { change: Some(change) }));
+        let pool = PoolRequest { signature: signature.to_vec(), ..PoolRequest::default() };
+        self.ask(Some(write), None, &pool, false)
     }
 
     pub(super) fn call(&mut self, operation: Operation) -> Result<Answer> {

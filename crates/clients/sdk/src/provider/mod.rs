@@ -7,6 +7,7 @@ mod connection;
 mod custody;
 mod escrow;
 mod host;
+mod pool_key;
 mod restore;
 
 pub use authority::Authority;
@@ -16,7 +17,9 @@ use casemate_protocol::identity::Incarnation;
 use casemate_protocol::identity::{ClusterId, HsmId};
 pub use casemate_protocol::messages::admission::{AddressRange, Admission};
 pub use casemate_protocol::messages::host::{self as claims, Claim, Host};
-pub use casemate_protocol::messages::provider::{Bind, DrilledKey, Health, Stage};
+pub use casemate_protocol::messages::provider::{
+    Bind, DrilledKey, Health, NO_RECIPIENT_SHA256, Stage,
+};
 use casemate_protocol::messages::provider::{
     Change, Operation, RotateAuthority, RotateEscrowKey, RotateRecipient,
 };
@@ -25,6 +28,7 @@ pub use casemate_protocol::messages::{Custody, HsmStatus, JoinRequest, Lifecycle
 use casemate_protocol::statements;
 pub use connection::Connection;
 pub use custody::{first_custody, is_accept_list};
+pub use pool_key::{PoolKey, is_pool_host};
 
 use crate::Refusal;
 use crate::backup_chain::{ChainError, Fault};
@@ -108,14 +112,24 @@ impl Connection {
         self.call(Operation::Initialize(Initialize { certificate, trust_anchor })).map(drop)
     }
 
-    /// Admits an HSM or witness to a managed cluster.
+    /// Admits an HSM or witness to a managed cluster that has no pool key.
     pub fn add_hsm(&mut self, hsm: &JoinRequest, authority: &Authority) -> Result<()> {
+        self.add_pool_hsm(hsm, &[], authority)
+    }
+
+    /// Like [`Self::add_hsm`], with the [`Health::pool_signature`] that the new HSM reports.
+    pub fn add_pool_hsm(
+        &mut self,
+        hsm: &JoinRequest,
+        pool_signature: &[u8],
+        authority: &Authority,
+    ) -> Result<()> {
         let (cluster, incarnation, time) = self.cluster()?;
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let ends = now.max(time) + ADMISSION_SECONDS;
         let signature = authority.sign(&statements::admission(cluster, incarnation, hsm, ends))?;
         let admission = AddHsm { request: Some(hsm.clone()), ends, signature, ..AddHsm::default() };
-        self.write(Change::AddHsm(admission)).map(drop)
+        self.write_vouched(Change::AddHsm(admission), pool_signature).map(drop)
     }
 
     /// Removes an HSM or witness.
@@ -140,6 +154,17 @@ impl Connection {
     /// Replaces the provider's recipient of this cluster's backups, unless it already is `key`: the
     /// recovery key in a service cluster, the escrow key in any other. It needs feature level 3.
     pub fn rotate_recipient(&mut self, key: &[u8], authority: &Authority) -> Result<()> {
+        self.rotate_approved_recipient(key, &[], authority)
+    }
+
+    /// Like [`Self::rotate_recipient`], with the result of [`Self::approve_escrow_successor`]. A
+    /// daemon with a pool key needs that, unless its host's root has named `key`.
+    pub fn rotate_approved_recipient(
+        &mut self,
+        key: &[u8],
+        approval: &[u8],
+        authority: &Authority,
+    ) -> Result<()> {
         let current = self.health()?.recipient_key;
         if current == key {
             return Ok(());
@@ -147,7 +172,7 @@ impl Connection {
         let (cluster, incarnation, _) = self.cluster()?;
         let statement = statements::recipient_rotation(cluster, incarnation, &current, key);
         let request = RotateRecipient { key: key.to_vec(), signature: authority.sign(&statement)? };
-        let written = self.write(Change::RotateRecipient(request)).map(drop);
+        let written = self.write_vouched(Change::RotateRecipient(request), approval).map(drop);
         // If another caller made the same change first, the signature no longer fits the current key.
         let is_done = written.is_err() && self.health().is_ok_and(|it| it.recipient_key == key);
         if is_done { Ok(()) } else { written }

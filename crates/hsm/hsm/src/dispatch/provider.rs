@@ -111,6 +111,9 @@ fn health(context: &Context<'_>) -> Health {
         protection: reader.this().protection.clone(),
         measurement: reader.measurement(),
         custody: custody::terms(state),
+        // The daemon has the pool key.
+        pool_key: Vec::new(),
+        pool_signature: Vec::new(),
     }
 }
 

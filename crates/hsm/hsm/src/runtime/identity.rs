@@ -25,6 +25,9 @@ pub struct ThisHsm {
     pub version: String,
     /// How its secrets are protected at rest.
     pub protection: String,
+    /// Whether the daemon has a pool key, under which it checks what the provider asks for. Logins and join policies
+    /// then offer no other way to the keys that the provider can reach.
+    pub has_pool_key: bool,
 }
 
 /// Sets a new HSM's id to the digest of its public keys.

@@ -67,6 +67,10 @@ pub(crate) fn is_managed(state: &State) -> bool {
     cluster.is_some_and(|cluster| cluster.settings.join_policy == JoinPolicy::Managed)
 }
 
+pub(crate) fn is_service(state: &State) -> bool {
+    state.provider.as_ref().is_some_and(|binding| binding.service)
+}
+
 /// Returns the customer's backup recipients and, under managed custody, the escrow key.
 pub(crate) fn backup_recipients(state: &State) -> Vec<Recipient> {
     let customers = state.cluster.iter().flat_map(|cluster| cluster.recipients.iter().cloned());

@@ -91,6 +91,7 @@ fn this_hsm() -> ThisHsm {
         zone: "1".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protection: String::new(),
+        has_pool_key: false,
     }
 }
 

@@ -79,6 +79,7 @@ impl Hsm {
             zone: "1".to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             protection: "file".to_owned(),
+            has_pool_key: false,
         };
         let now = Time(1_800_000_000_000);
         let ca_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();

@@ -17,6 +17,7 @@ fn witness(number: u8) -> (Witness, JoinRequest) {
         zone: number.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protection: "file".to_owned(),
+        has_pool_key: false,
     };
     let request = witness.request(&this).unwrap();
     (witness, request)

@@ -6,6 +6,7 @@ mod sealing;
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use casemate_cluster::{Config, Timers};
@@ -15,7 +16,7 @@ use serde::Deserialize;
 pub(crate) use self::address::Address;
 pub(crate) use self::custody::CustodyTerms;
 pub(crate) use self::sealing::{Device, Sealing};
-use crate::provider_port::ProviderConfig;
+use crate::provider_port::{PoolKey, ProviderConfig};
 
 /// Why the configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +50,9 @@ pub(crate) struct Configuration {
     /// Makes this a pool host, whose cluster and role the provider assigns.
     #[serde(default)]
     pub(crate) standby: Option<Standby>,
+    /// From `--pool-key`. It is no key of the file, because a front end writes a pool host's file.
+    #[serde(skip)]
+    pub(crate) pool_key: Option<Arc<PoolKey>>,
     /// Whether this daemon is a witness instead of an HSM.
     #[serde(default)]
     pub(crate) witness: bool,

@@ -11,8 +11,9 @@ use casemate_cluster::{Cluster, ProposeError};
 use casemate_hsm::{EmptyModule, Outcome, Reader, Restored};
 use casemate_protocol::Error;
 use casemate_protocol::messages::provider::{Health, Operation, Stage};
-use casemate_protocol::messages::{Answer, JoinRequest, Reply};
+use casemate_protocol::messages::{Answer, Data, JoinRequest, Reply};
 
+use super::PoolKey;
 use crate::clock::Clock;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,31 +29,66 @@ pub(crate) enum Phase {
 
 /// Where the starting daemon publishes its phase. Without a provider port it keeps nothing.
 #[derive(Clone)]
-pub(crate) struct Progress(Option<Arc<ArcSwap<Phase>>>);
+pub(crate) struct Progress {
+    phase: Option<Arc<ArcSwap<Phase>>>,
+    pool_key: Option<Arc<PoolKey>>,
+}
 
 impl Progress {
-    pub(super) fn observed() -> Self {
-        Self(Some(Arc::new(ArcSwap::from_pointee(Phase::Starting))))
+    pub(super) fn observed(pool_key: Option<Arc<PoolKey>>) -> Self {
+        Self { phase: Some(Arc::new(ArcSwap::from_pointee(Phase::Starting))), pool_key }
     }
 
     pub(super) const fn unobserved() -> Self {
-        Self(None)
+        Self { phase: None, pool_key: None }
     }
 
     pub(crate) fn enter(&self, phase: Phase) {
-        if let Some(current) = &self.0 {
+        if let Some(current) = &self.phase {
             current.store(Arc::new(phase));
         }
     }
 
-    pub(super) fn answer(&self, source: IpAddr, operation: Operation) -> Reply {
+    /// Answers a request. `signature` is the pool key's, for a write that needs it.
+    pub(super) fn answer(&self, source: IpAddr, operation: Operation, signature: &[u8]) -> Reply {
+        let mut reply = self.dispatch(source, operation, signature);
+        if let (Some(key), Some(Answer::Health(health))) = (&self.pool_key, &mut reply.answer) {
+            key.vouch(health);
+        }
+        reply
+    }
+
+    /// Approves the move from the escrow key `current` to the newest one, if this cluster holds both.
+    pub(super) fn approve(&self, current: &[u8]) -> Reply {
+        let phase = self.phase.as_ref().map(|phase| phase.load_full());
+        let (Some(key), Some(Phase::Hsm(reader, ..))) = (&self.pool_key, phase.as_deref()) else {
+            return Reply::error(Error::UnknownRequest);
+        };
+        let next = reader.escrow_successor(current).ok_or(Error::BackupNotEscrowed);
+        let approval = next.and_then(|next| key.approve(current, &next));
+        let answer = |it: Vec<u8>| Answer::Data(Data { data: it.into(), ..Data::default() });
+        approval.map(answer).map_or_else(Reply::error, Reply::new)
+    }
+
+    fn check(&self, reader: &Reader, operation: &Operation, signature: &[u8]) -> Result<(), Error> {
+        let (Some(key), Operation::Write(write)) = (&self.pool_key, operation) else {
+            return Ok(());
+        };
+        let change = write.change.as_ref().ok_or(Error::UnknownRequest)?;
+        key.check(change, signature, &reader.provider_recipient().unwrap_or_default())
+    }
+
+    fn dispatch(&self, source: IpAddr, operation: Operation, signature: &[u8]) -> Reply {
         let health = |stage: Stage, identity: Option<&JoinRequest>| {
             let (stage, identity) = (stage.into(), identity.cloned());
             Reply::new(Answer::Health(Box::new(Health { stage, identity, ..Health::default() })))
         };
-        let phase = self.0.as_ref().map(|phase| phase.load_full());
+        let phase = self.phase.as_ref().map(|phase| phase.load_full());
         match (phase.as_deref().unwrap_or(&Phase::Starting), operation) {
             (Phase::Hsm(reader, cluster, clock), operation) => {
+                if let Err(error) = self.check(reader, &operation, signature) {
+                    return Reply::error(error);
+                }
                 let outcome = reader.handle_provider(source, operation, clock.now());
                 let mut reply = complete(outcome, cluster).unwrap_or_else(Reply::error);
                 if let Some(Answer::Health(health)) = &mut reply.answer {

@@ -5,24 +5,27 @@
 
 mod credentials;
 mod handler;
+mod pool_key;
 mod zeroize;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use casemate_crypto::Secret;
 use casemate_protocol::messages::Reply;
-use casemate_protocol::messages::provider::{MESSAGE_BYTES_MAX, Operation, Request};
+use casemate_protocol::messages::provider::{MESSAGE_BYTES_MAX, Operation, PoolRequest, Request};
 use casemate_protocol::{Error, frame};
 use credentials::unusable;
 pub(crate) use credentials::{ProviderConfig, ProviderPortError};
 pub(crate) use handler::{Phase, Progress};
+pub(crate) use pool_key::PoolKey;
 use prost::Message as _;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
+use crate::configuration::Configuration;
 use crate::self_tests;
 
 const CONNECTIONS_MAX: usize = 32;
@@ -58,12 +61,12 @@ impl ProviderPort {
     /// Serves the port, if one is configured, until the process ends.
     pub(crate) fn start(
         port: Option<Self>,
-        data_directory: &Path,
+        configuration: &Configuration,
         gate: Option<Arc<dyn Gate>>,
     ) -> io::Result<Progress> {
         let Some(Self { listener, tls }) = port else { return Ok(Progress::unobserved()) };
-        let progress = Progress::observed();
-        let data_directory = data_directory.to_owned();
+        let progress = Progress::observed(configuration.pool_key.clone());
+        let data_directory = configuration.data_directory.clone();
         let service = Arc::new(Service { tls, progress: progress.clone(), data_directory, gate });
         spawn(move || {
             loop {
@@ -126,6 +129,10 @@ impl Service {
                 sent?;
                 continue;
             }
+            let Ok(pool) = PoolRequest::decode(request.expose()) else {
+                send(Reply::error(Error::Malformed))?;
+                continue;
+            };
             match operation {
                 Ok(Some(Operation::Zeroize(_))) => zeroize::and_exit(&self.data_directory, send),
                 Ok(Some(operation))
@@ -135,12 +142,20 @@ impl Service {
                     send(Reply::error(Error::SelfTestFailed))?;
                 }
                 Ok(Some(operation)) => {
-                    let mut reply = self.progress.answer(peer.ip(), operation);
+                    let mut reply = self.progress.answer(peer.ip(), operation, &pool.signature);
                     casemate_crypto::wipe::stack();
                     self_tests::screen(&mut reply);
                     send(reply)?;
                 }
-                Ok(None) => send(Reply::error(Error::UnknownRequest))?,
+                Ok(None) if pool.approve_successor_of.is_empty() => {
+                    send(Reply::error(Error::UnknownRequest))?;
+                }
+                Ok(None) => {
+                    let mut reply = self.progress.approve(&pool.approve_successor_of);
+                    casemate_crypto::wipe::stack();
+                    self_tests::screen(&mut reply);
+                    send(reply)?;
+                }
                 Err(_) => send(Reply::error(Error::Malformed))?,
             }
         }

@@ -1,7 +1,7 @@
 //! Holds a host's claim, and answers the requests that concern it.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -21,7 +21,8 @@ use super::front_ends::FrontEnds;
 use super::policy::{self, Policy};
 use super::record::Record;
 use super::seal_report::SealReport;
-use crate::provider_port::Gate;
+use crate::configuration::Configuration;
+use crate::provider_port::{Gate, PoolKey};
 use crate::source_filter::{Rules, SourceFilter, ipv4};
 
 /// What the main thread waits for.
@@ -57,6 +58,7 @@ pub(super) struct Host {
     directory: PathBuf,
     policy: Policy,
     attester: Option<Arc<dyn Attester>>,
+    pool_key: Option<Arc<PoolKey>>,
     seal_report: SealReport,
     events: Sender<Event>,
     state: Mutex<State>,
@@ -67,13 +69,14 @@ impl Host {
     /// Loads the claim, and resumes it if that needs nothing from the provider. `has_data` tells
     /// whether the directory holds anything of a member.
     pub(super) fn open(
-        directory: &Path,
+        configuration: &Configuration,
         has_data: bool,
         policy: Policy,
         attester: Option<Arc<dyn Attester>>,
         seal_report: SealReport,
         events: Sender<Event>,
     ) -> Self {
+        let directory = &configuration.data_directory;
         let record = match Record::read(directory) {
             Ok(None) if has_data => Some(unidentified("the data directory has data but no claim")),
             Ok(record) => record,
@@ -90,9 +93,10 @@ impl Host {
             front_ends,
         });
         let host = Self {
-            directory: directory.to_owned(),
+            directory: directory.clone(),
             policy,
             attester,
+            pool_key: configuration.pool_key.clone(),
             seal_report,
             events,
             state,
@@ -223,6 +227,7 @@ impl Host {
     }
 
     fn describe(&self, state: &State) -> host::Host {
+        let pool_key = self.pool_key.as_deref();
         host::Host {
             claim: state.record.as_ref().map(|record| record.claim.clone()),
             running: state.daemon != Daemon::NotStarted,
@@ -231,6 +236,8 @@ impl Host {
             attested: self.policy.attested,
             needs_passphrase: self.policy.needs_passphrase,
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            pool_key_sha256: pool_key.map(|it| it.fingerprint().to_vec()).unwrap_or_default(),
+            recipients_sha256: pool_key.map(PoolKey::named_recipients).unwrap_or_default(),
         }
     }
 }

@@ -60,9 +60,11 @@ pub(crate) fn run(mut configuration: Configuration) -> Result<(), StartError> {
     };
     let has_data = provider.has_module() || casemate_cluster::has_log(disk.as_ref())?;
     let attester = attester::of(&provider);
-    let host = Arc::new(Host::open(directory, has_data, policy, attester, seal_report, sender));
+    let host = Host::open(&configuration, has_data, policy, attester, seal_report, sender);
+    let host = Arc::new(host);
     let gate: Arc<dyn Gate> = Arc::<Host>::clone(&host);
-    let progress = ProviderPort::start(port, directory, Some(gate)).map_err(StartError::Thread)?;
+    let progress =
+        ProviderPort::start(port, &configuration, Some(gate)).map_err(StartError::Thread)?;
     notify("READY=1");
     let Ok(Event::Start(mut claim)) = events.recv() else {
         tracing::info!("stopping before a claim arrived");

@@ -40,8 +40,20 @@ impl Recipient {
     /// # Errors
     /// If the file does not contain a recovery public key.
     pub fn read(path: &Path) -> Result<Self, AdminError> {
+        Ok(Self::named_after(path, &read_block(path, PUBLIC)?))
+    }
+
+    /// Like [`Self::read`], for the content of the file `path`.
+    ///
+    /// # Errors
+    /// If it does not contain a recovery public key.
+    pub fn parse(content: &[u8], path: &Path) -> Result<Self, AdminError> {
+        Ok(Self::named_after(path, &parse_block(content, path, PUBLIC)?))
+    }
+
+    fn named_after(path: &Path, key: &Secret) -> Self {
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        Ok(Self { name, key: read_block(path, PUBLIC)?.expose().to_vec() })
+        Self { name, key: key.expose().to_vec() }
     }
 
     pub(crate) fn encode(&self) -> messages::Recipient {

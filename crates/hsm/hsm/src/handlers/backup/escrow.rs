@@ -12,6 +12,7 @@ use casemate_protocol::{Error, statements};
 use prost::Message as _;
 
 use crate::commands::provider::authorize_rewrap;
+use crate::runtime::reader::Reader;
 use crate::sealing::keyring::Keyring;
 use crate::state::State;
 use crate::state::provider::is_managed;
@@ -37,6 +38,23 @@ fn private_keys<'a>(
 
 pub(crate) fn private_key(state: &State, keyring: &Keyring) -> Result<hybrid::PrivateKey, Error> {
     private_keys(state, keyring)?.next().ok_or(Error::Internal)
+}
+
+impl Reader {
+    /// Returns the public half of the newest escrow key, if this cluster also holds `key`.
+    #[must_use]
+    pub fn escrow_successor(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let published = self.shared().state.load_full();
+        let (state, keyring) = (&published.state, &published.keyring);
+        private_keys(state, keyring).ok()?.find(|it| it.public_key() == key)?;
+        Some(private_key(state, keyring).ok()?.public_key().to_vec())
+    }
+
+    /// Returns the public key of the provider's recipient of this cluster's backups.
+    #[must_use]
+    pub fn provider_recipient(&self) -> Option<Vec<u8>> {
+        self.state().provider.as_ref().map(|binding| binding.escrow_key.clone())
+    }
 }
 
 /// Returns the backup's key, encrypted for the target.

@@ -27,17 +27,29 @@ pub(crate) mod empty_module;
 pub(crate) mod escrow;
 pub(crate) mod restoration;
 
+use casemate_crypto::digest;
 use casemate_protocol::Error;
-use casemate_protocol::messages::NameRecipients;
+use casemate_protocol::messages::provider::NO_RECIPIENT_SHA256;
+use casemate_protocol::messages::{NameRecipients, Recipient};
 
 use crate::commands::Change;
 use crate::commands::recipients::check;
 use crate::permissions::Action;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
+use crate::state::provider::is_service;
 
-/// Proposes new recipients. The check only fails early: `apply` repeats it.
+/// Proposes new recipients. `apply` repeats the checks, except for that of the pool key.
 pub(crate) fn name(context: &Context<'_>, request: NameRecipients) -> Result<Outcome, Error> {
+    // A service cluster's admin is the provider, who may only remove recipients.
+    let is_somebody = |it: &Recipient| digest::sha256(&[&it.key]) != NO_RECIPIENT_SHA256;
+    if context.reader.this().has_pool_key
+        && is_service(context.state)
+        && request.recipients.iter().any(is_somebody)
+    {
+        return Err(Error::RecipientNotNamed);
+    }
+
     let incarnation = context.reader.shared().secrets().incarnation();
     check(context.state, &request, incarnation, context.state.time.max(context.now))?;
     let change = Change::Recipients(Box::new(request));

@@ -174,6 +174,7 @@ impl Reader {
         let attested = settings.good_machines.filter(|_| policy == JoinPolicy::Attested);
         let has_evidence = attested.is_some() && pending.expects(identity, &request, now);
         if has_evidence || policy == JoinPolicy::Installation {
+            super::check_pool_key(self, state)?;
             let admission = AddHsm { request: Some(request), ..AddHsm::default() };
             let time = state.time.max(now);
             members::check_admission(state, &admission, secrets.incarnation(), time)?;

@@ -15,6 +15,18 @@ use crate::commands::members::{self, MemberChange};
 use crate::permissions::Action;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
+use crate::runtime::reader::Reader;
+use crate::state::State;
+use crate::state::provider::{is_managed, is_service};
+
+/// Refuses an admission that does not come through the provider port, where the daemon checks the
+/// pool key's signature.
+///
+/// A service cluster is covered under every join policy, because the provider is also its admin.
+fn check_pool_key(reader: &Reader, state: &State) -> Result<(), Error> {
+    let is_covered = reader.this().has_pool_key && (is_service(state) || is_managed(state));
+    if is_covered { Err(Error::NotPoolHost) } else { Ok(()) }
+}
 
 /// Lists the join requests that are pending at this HSM.
 pub(crate) fn list_joining(context: &Context<'_>) -> Outcome {
@@ -24,8 +36,9 @@ pub(crate) fn list_joining(context: &Context<'_>) -> Outcome {
     Outcome::answer(Answer::JoinRequests(JoinRequests { requests }))
 }
 
-/// Proposes an admission. The check only fails early: `apply` repeats it.
+/// Proposes an admission. `apply` repeats the checks, except for that of the pool key.
 pub(crate) fn add(context: &Context<'_>, admission: AddHsm) -> Result<Outcome, Error> {
+    check_pool_key(context.reader, context.state)?;
     let incarnation = context.reader.shared().secrets().incarnation();
     let now = context.state.time.max(context.now);
     members::check_admission(context.state, &admission, incarnation, now)?;
