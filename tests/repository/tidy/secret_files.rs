@@ -54,6 +54,7 @@ const WRITERS: &[(&str, usize, &str)] = &[
     ("iam/src/api/reference.rs", 1, "a page of the manual"),
     ("kms/src/api/reference.rs", 1, "a page of the manual"),
     ("restore/src/deleted_key.rs", 1, "encrypted backups"),
+    ("restore/src/isolation.rs", 1, "a pool key that ends with its scratch installation"),
     ("restore/src/scratch.rs", 1, "a configuration"),
     ("relay/src/links.rs", 1, "settings of the kernel"),
     ("relay/src/server.rs", 1, "addresses"),

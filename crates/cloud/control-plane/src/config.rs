@@ -33,6 +33,22 @@ pub struct HostingConfig {
     /// The longest time between two backups of a cluster.
     #[serde(default = "defaults::backup_interval_seconds")]
     pub backup_interval_seconds: u64,
+    /// The fingerprint of the pool key that an HSM must have before a recovery key is used for it.
+    #[serde(skip)]
+    pub pool_key_sha256: Option<[u8; 32]>,
+    /// Set in the scratch installation of a drill or a merge that runs beside a pool with a key.
+    #[serde(skip)]
+    pub isolation: Option<Isolation>,
+}
+
+/// What keeps the processes of the service's user, and the holders of the credentials, from the
+/// keys in scratch HSMs.
+#[derive(Clone, Debug)]
+pub struct Isolation {
+    /// The file of a pool key that only these HSMs have.
+    pub pool_key: PathBuf,
+    /// The group under which the HSMs run. A process can be traced only from its own group.
+    pub group: u32,
 }
 
 mod defaults {
@@ -65,6 +81,8 @@ impl HostingConfig {
             passphrase_rounds: None,
             grace_seconds: defaults::grace_seconds(),
             backup_interval_seconds: defaults::backup_interval_seconds(),
+            pool_key_sha256: None,
+            isolation: None,
         }
     }
 

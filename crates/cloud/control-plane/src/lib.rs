@@ -63,9 +63,9 @@ pub use clusters::census::{Census, UnknownDaemon};
 pub use clusters::hand_over::{HandOver, HandOverStage, HandOvers};
 pub use clusters::health::{ClusterHealth, Voter};
 pub use clusters::{Clusters, HostedCluster, Placement};
-pub use config::HostingConfig;
+pub use config::{HostingConfig, Isolation};
 pub use context::credentials::{KeyForm, RotationStage};
-pub use context::error::HostingError;
+pub use context::error::{HostingError, NAME_RECOVERY_KEY};
 pub use credentials::{
     ActiveCredentials, BackupKeys, Creation, CredentialsFile, RestoredCredentials,
 };

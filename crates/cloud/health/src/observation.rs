@@ -71,6 +71,9 @@ pub struct Observation {
     /// The pool's hosts. It is absent unless the driver is `pool`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hosts: Option<Vec<HostReport>>,
+    /// Whether the driver is `pool`, and `pool.key_sha256` is not set.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_pool_key: bool,
     /// The daemons on the hosts that do not answer.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stranded: Vec<Placement>,

@@ -273,6 +273,10 @@ impl Config {
         config.check().context(path.display())?;
         if let Some(pool) = &config.pool {
             pool.check(config.hsms.network).context(path.display())?;
+            config.hsms.pool_key_sha256 = pool.key_fingerprint();
+        }
+        if path.ends_with(crate::scratch_directories::CONFIG) {
+            crate::pool_key::isolate(&mut config.hsms, &base)?;
         }
 
         if config.hsms.directory.join(COPY_MARKER).exists() {

@@ -35,6 +35,7 @@ pub mod kms_clusters;
 pub mod local_events;
 pub mod new_installation;
 mod parent_death;
+pub mod pool_key;
 pub mod progress;
 pub mod recovery_key;
 pub mod report;

@@ -24,6 +24,10 @@ const CAP_DAC_READ_SEARCH: u32 = 1 << 2;
 const CAP_SETUID: u32 = 1 << 7;
 /// `nogroup`, which owns no file.
 const NO_GROUP: u32 = 65_534;
+/// The real group of a command that may hold the recovery key of a pool with a pool key. Debian and
+/// systemd assign this id to no group, so the service's own processes do not have it. They can
+/// therefore neither trace the command's HSMs, nor enter a directory of this group.
+const SCRATCH_GROUP: Gid = Gid::from_raw(65_530);
 
 /// The capabilities that this process has kept for [`Access::OperatorsFiles`].
 static KEPT: OnceLock<u32> = OnceLock::new();
@@ -36,6 +40,9 @@ pub enum Access {
     /// Also the operator's files, for a command whose arguments name files such as the recovery
     /// key. The command can read everything that root can, and can write inside
     /// [`with_operators_files`]. Programs that it starts do not inherit this access.
+    ///
+    /// With a pool key, it can also read only inside that function. A thief's symbolic link could
+    /// otherwise make the command copy the recovery key or the pool key.
     OperatorsFiles,
 }
 
@@ -100,20 +107,25 @@ pub fn forbid_core_dumps() -> nix::Result<()> {
 /// Permanently switches from root to the service's user. Call it before any thread starts.
 pub fn assume(config_file: &Path, config: &Config, access: Access) -> Result<()> {
     let Some((user, group)) = owner(config_file, config)? else { return Ok(()) };
+    let is_isolated = access == Access::OperatorsFiles && config.hsms.pool_key_sha256.is_some();
     let change = || -> Result<()> {
         let mut groups = match User::from_uid(user)? {
             Some(account) => unistd::getgrouplist(&CString::new(account.name)?, group)?,
             None => Vec::new(),
         };
         groups.retain(|it| it.as_raw() != 0);
+        if is_isolated && (group == SCRATCH_GROUP || groups.contains(&SCRATCH_GROUP)) {
+            return Err(format!("it must not be in the group {SCRATCH_GROUP}").into());
+        }
+        groups.extend(is_isolated.then_some([group, SCRATCH_GROUP]).into_iter().flatten());
         unistd::setgroups(&groups)?;
 
-        unistd::setgid(group)?;
+        unistd::setresgid(if is_isolated { SCRATCH_GROUP } else { group }, group, group)?;
         prctl::set_keepcaps(access == Access::OperatorsFiles)?;
         unistd::setuid(user)?;
         forbid_core_dumps()?;
         if access == Access::OperatorsFiles {
-            keep_only_file_access()?;
+            keep_only_file_access(!is_isolated)?;
         }
         Ok(())
     };
@@ -121,13 +133,14 @@ pub fn assume(config_file: &Path, config: &Config, access: Access) -> Result<()>
     change().context(format!("cannot become user {user}, who owns `hsms.directory`"))
 }
 
-/// Drops all capabilities except those needed for the operator's files. Only the one for reading
-/// stays effective outside [`with_operators_files`].
-fn keep_only_file_access() -> nix::Result<()> {
+/// Drops all capabilities except those needed for the operator's files. With `always_reads`, the one
+/// for reading stays effective outside [`with_operators_files`].
+fn keep_only_file_access(always_reads: bool) -> nix::Result<()> {
     let keep = |kept| set_capabilities(kept & CAP_DAC_READ_SEARCH, kept).map(|()| kept);
     let needed = CAP_DAC_OVERRIDE | CAP_SETUID;
     // In a container, root usually lacks `CAP_DAC_READ_SEARCH`.
-    let kept = keep(needed | CAP_DAC_READ_SEARCH).or_else(|_| keep(needed))?;
+    let reading = if always_reads { CAP_DAC_READ_SEARCH } else { 0 };
+    let kept = keep(needed | reading).or_else(|_| keep(needed))?;
     KEPT.get_or_init(|| kept);
     Ok(())
 }
@@ -143,6 +156,16 @@ pub fn with_operators_files<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     let result = work();
     set_capabilities(kept & CAP_DAC_READ_SEARCH, kept)?;
     result
+}
+
+/// Whether a file exists at a path that the operator has chosen.
+pub fn operators_file_exists(path: &Path) -> bool {
+    with_operators_files(|| Ok(path.exists())).unwrap_or_default()
+}
+
+/// Returns the group that sets this command apart from the service's processes, if it has one.
+pub fn scratch_group() -> Option<Gid> {
+    Some(SCRATCH_GROUP).filter(|it| *it == Gid::current())
 }
 
 /// Like [`with_operators_files`], but new files belong to root from the start, so the service can

@@ -249,7 +249,10 @@ fn hosts(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let mut stranded =
         if down.is_empty() { Vec::new() } else { sources.installation.clusters.placements()? };
     stranded.retain(|daemon| down.iter().any(|host| host.address == daemon.address));
-    monitor.update(|seen| (seen.hosts, seen.stranded) = (hosts, stranded));
+    monitor.update(|seen| {
+        (seen.hosts, seen.stranded) = (hosts, stranded);
+        seen.lacks_pool_key = is_pool && sources.config.hsms.pool_key_sha256.is_none();
+    });
 
     // A pool's hosts have just reported their daemons, so the list of unknown ones is updated too.
     if is_pool { daemons(monitor, sources) } else { Ok(()) }

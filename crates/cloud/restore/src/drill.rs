@@ -37,6 +37,7 @@ pub fn run(
 
     let program = production.as_ref().and_then(|it| it.hsms.program.as_deref());
     let settings = Settings {
+        production: file,
         prefix: &parent.join("casemate-drill"),
         state: ".",
         network,

@@ -22,6 +22,7 @@ pub mod drill;
 pub mod extract;
 pub mod hand_over;
 mod hints;
+mod isolation;
 pub mod merge;
 mod plaintext;
 mod question;

@@ -15,15 +15,20 @@ use casemate_control_plane::driver::{self, ProcessDriver};
 use casemate_iam::Activity;
 use casemate_installation::config::Config;
 use casemate_installation::error::{Context as _, Result};
-use casemate_installation::scratch_directories::CONFIG;
-use casemate_installation::service_user::with_operators_files;
-use casemate_installation::{Backend, files};
+use casemate_installation::scratch_directories::{CONFIG, merge_prefix};
+use casemate_installation::service_user::{scratch_group, with_operators_files};
+use casemate_installation::{Backend, files, pool_key};
 use ipnet::Ipv4Net;
 use nix::sys::signal::{SigSet, Signal};
+use nix::unistd::Gid;
+
+use crate::isolation;
 
 const LOG_TARGET: &str = "casemate_cloud::recovery::scratch";
 
 pub(crate) struct Settings<'a> {
+    /// The path of `cloud.toml`. If that names a pool key, the scratch installation is isolated.
+    pub(crate) production: &'a Path,
     /// The path of the scratch directory, to which a random suffix is added.
     pub(crate) prefix: &'a Path,
     /// The subdirectory for the installation's state. [`Scratch::use_once`] empties it.
@@ -52,7 +57,8 @@ impl Scratch {
     /// Like [`Self::with`], for clones of a running installation's service clusters.
     pub(crate) fn beside<T>(config: &Config, work: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
         let settings = Settings {
-            prefix: &config.hsms.directory.join("merge"),
+            production: &config.file,
+            prefix: &merge_prefix(&config.hsms.directory, scratch_group().is_some()),
             state: "clone",
             network: scratch_network(config.hsms.network)?,
             program: config.hsms.program.as_deref(),
@@ -77,9 +83,14 @@ impl Scratch {
 
         let mut directory = std::path::absolute(settings.prefix)?;
         directory.as_mut_os_string().push(ids::hex("-", 8));
-        with_operators_files(|| {
-            DirBuilder::new().mode(0o700).create(&directory).context(directory.display())
-        })?;
+        if pool_key::is_configured(settings.production) {
+            isolation::check_caller(settings.production)?;
+            directory = isolation::create(&directory)?;
+        } else {
+            with_operators_files(|| {
+                DirBuilder::new().mode(0o700).create(&directory).context(directory.display())
+            })?;
+        }
 
         // The lock tells other processes that the directory's command is still running.
         let lock = File::open(&directory)?;
@@ -128,6 +139,7 @@ pub fn signals() -> SigSet {
 fn remove_on_signal(directory: &Path) -> Result<()> {
     let mut removal = Command::new(std::env::current_exe()?);
     removal.args(["backup", "remove-drill", "--interrupted"]).arg(directory);
+    removal.gid(Gid::current().as_raw());
     std::thread::spawn(move || {
         if signals().wait().is_ok() {
             tracing::error!(target: LOG_TARGET, error = %removal.exec(), "cannot remove the scratch HSMs");
@@ -148,5 +160,5 @@ pub fn remove(directory: &Path) -> Result<()> {
     destroy_daemons(
         &Config::load(&directory.join(CONFIG)).context("this is no drill's directory")?,
     )?;
-    with_operators_files(|| fs::remove_dir_all(directory).context(directory.display()))
+    isolation::remove(directory)
 }

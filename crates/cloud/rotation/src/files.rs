@@ -13,7 +13,9 @@ use casemate_installation::recovery_key;
 use casemate_installation::recovery_key::new_key::{KeyOptions, NewKey};
 use casemate_installation::recovery_key::possible_files;
 use casemate_installation::recovery_key::shares;
-use casemate_installation::service_user::{with_operators_files, with_roots_files};
+use casemate_installation::service_user::{
+    operators_file_exists, with_operators_files, with_roots_files,
+};
 use nix::fcntl::renameat;
 use nix::unistd::{AccessFlags, access};
 
@@ -153,7 +155,7 @@ fn begin(credentials: &mut CredentialsFile, key: &NewKey) -> Result<()> {
         );
     }
 
-    for unused in possible_files(&pending).iter().filter(|it| it.exists()) {
+    for unused in possible_files(&pending).iter().filter(|it| operators_file_exists(it)) {
         with_roots_files(|| fs::remove_file(unused).context(unused.display()))?;
     }
 
@@ -177,13 +179,13 @@ pub(crate) fn name_key(hsms: &HostingConfig, report: &Report) -> Result<()> {
 
     let mut moves =
         Vec::from_iter(possible_files(&pending(file)).into_iter().zip(possible_files(file)));
-    moves.retain(|(from, _)| from.exists());
+    moves.retain(|(from, _)| operators_file_exists(from));
     if moves.iter().all(|(from, _)| from.extension().is_some_and(|it| it == "pub")) {
         return Ok(());
     }
 
     for (from, to) in moves {
-        if to.exists() {
+        if operators_file_exists(&to) {
             return Err(format!("{} is in the way of {}", to.display(), from.display()).into());
         }
         with_roots_files(|| rename_within_directory(&from, &to)).context(to.display())?;

@@ -21,7 +21,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::order::{Stage, Step};
-use casemate_control_plane::{CredentialsFile, HostingConfig, RotationStage};
+use casemate_control_plane::{CredentialsFile, HostingConfig, NAME_RECOVERY_KEY, RotationStage};
 use casemate_installation::Backend;
 use casemate_installation::error::{Context as _, Result};
 use casemate_installation::recovery_key::in_store;
@@ -152,6 +152,7 @@ fn run_stages(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
         for step in order::steps(stage, previous.replace(stage)) {
             match step {
                 Step::Say(text) => steps.report.note(text),
+                Step::CheckHosts => steps.check_hosts()?,
                 Step::MoveSecrets => steps.move_secrets()?,
                 Step::AwaitShipped => store::await_shipped(steps, store::Streams::Own)?,
                 Step::CheckNoLostWrites => steps.check_no_lost_writes()?,
@@ -213,6 +214,9 @@ pub fn replace_recovery_key(
     let key = report.progress.above(|| options.rotate(hsms, file))?;
     report.note(key.describe("the new recovery key"));
     report.note("Give every front end the new credentials and restart it.");
+    if hsms.pool_key_sha256.is_some() {
+        report.note(format!("To let the clusters accept it, {NAME_RECOVERY_KEY}."));
+    }
     report.note("Keep the old key as long as backups from before that remain.");
     Ok(())
 }

@@ -23,6 +23,8 @@ pub enum Stage {
 pub enum Step {
     /// Print this message for the operator.
     Say(&'static str),
+    /// Fail unless a pool's hosts name the new recovery key, and no retired one.
+    CheckHosts,
     /// Replace the passwords and keys in the service clusters.
     MoveSecrets,
     /// Wait until the store has the files, the database and the service clusters.
@@ -42,11 +44,13 @@ pub enum Step {
 #[must_use]
 pub const fn steps(stage: Stage, previous: Option<Stage>) -> &'static [Step] {
     use Step::{
-        Advance, AuthenticateRecords, AwaitShipped, AwaitTheRest, CheckNoLostWrites, MoveSecrets,
-        Say,
+        Advance, AuthenticateRecords, AwaitShipped, AwaitTheRest, CheckHosts, CheckNoLostWrites,
+        MoveSecrets, Say,
     };
     match (stage, previous) {
-        (Stage::Announced, _) => &[Say("Every front end accepts the new secrets."), Advance],
+        (Stage::Announced, _) => {
+            &[Say("Every front end accepts the new secrets."), CheckHosts, Advance]
+        }
         // The secrets are moved and shipped before the stage advances. A backup with the next
         // stage's credentials must not have records or logins that need the old secrets.
         (Stage::Moving, _) => &[

@@ -182,6 +182,12 @@ impl<'a> Steps<'a> {
         }
     }
 
+    /// Fails unless the hosts of a pool with a key accept the new recovery key alone.
+    pub(crate) fn check_hosts(&self) -> Result<()> {
+        let rotation = &self.backend.installation.rotation;
+        self.stop_for(self.retry(|| Ok(rotation.hosts_without_recovery_key()?))?)
+    }
+
     pub(crate) fn check_no_lost_writes(&self) -> Result<()> {
         let backend = self.backend;
         // An error of the store is ignored here. If the store does not answer, a later step fails.
@@ -378,6 +384,7 @@ impl<'a> Steps<'a> {
 
         let own = ["the API's TLS key", "the database's password"].into_iter();
         let own = own.chain(config.backup.as_ref().map(|_| "the backup store's credentials"));
+        let own = own.chain(config.hsms.pool_key_sha256.map(|_| "the pool key"));
         list(&Vec::from_iter(own).join(", "), "replace them if they leaked too");
         if SealReport::read().is_ok_and(|it| it.provider == "passphrase") {
             list("this host's passphrase", "if it leaked too, seal the host with a new one");

@@ -233,8 +233,8 @@ pub fn take_over(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Moves files into the seal: the secrets that the configuration refers to, and the configurations
-/// of pool hosts and the relay. Returns whether any file was moved.
+/// Moves files into the seal: the secrets that the configuration refers to, the pool key, and the
+/// configurations of pool hosts and the relay. Returns whether any file was moved.
 fn seal_named_files(seal: &mut Seal, config: Option<&Config>) -> Result<bool> {
     let named = config.map(crate::plaintext_secrets).unwrap_or_default();
     let mut has_moved = false;
@@ -245,7 +245,8 @@ fn seal_named_files(seal: &mut Seal, config: Option<&Config>) -> Result<bool> {
         let Some(name) = change::name_of(&path).ok().filter(|_| is_file) else { continue };
 
         let group = named.contains(&path).then(|| SERVICE_GROUP.to_owned());
-        if group.is_some() || change::is_host_configuration(&name) || name == "relay.toml" {
+        let is_pools = ["pool.key", "relay.toml"].contains(&name.as_str());
+        if group.is_some() || change::is_host_configuration(&name) || is_pools {
             let content = Secret::from_vec(fs::read(&path).context(path.display())?);
             seal.put(&name, SecretFile { group, content })?;
             has_moved = true;

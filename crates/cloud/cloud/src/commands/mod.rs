@@ -37,7 +37,7 @@ use std::process::ExitCode;
 use casemate_installation::config::{Config, check_unnamed};
 use casemate_installation::error::{Context as _, Exit, Result};
 use casemate_installation::service_user::Access;
-use casemate_installation::{error, service_user};
+use casemate_installation::{error, pool_key, service_user};
 use casemate_seal::scope::{self, Origin};
 
 use self::arguments::Configured;
@@ -150,7 +150,9 @@ impl Command {
                 action: installation::Action::CreateCredentials(_),
                 ..
             })
-            | Self::Pool(Configured { action: pool::Group::Relay(_), .. })
+            | Self::Pool(Configured {
+                action: pool::Group::Relay(_) | pool::Group::Key(_), ..
+            })
             | Self::Backup(Configured { action: backup::Action::RemoveDrill(_), .. }) => false,
             _ => true,
         }
@@ -194,7 +196,12 @@ impl Command {
         }
 
         let operator = Operator::of_this_process();
-        let config = invocation.config();
+        // With a pool key, the service's user is not trusted. It can make the configuration fail to
+        // load for a moment, and the command would then go on as root.
+        let guarded = invocation.config_file.as_deref().filter(|it| pool_key::is_configured(it));
+        let guarded = guarded.map(Config::load).transpose();
+        let config =
+            guarded.inspect_err(|it| self.print_failure(it))?.or_else(|| invocation.config());
         // `dev` is exempt, because a local cloud's secrets protect nothing but that cloud.
         if !matches!(self, Self::Dev(_)) {
             scope::watch_disks(config.as_ref());

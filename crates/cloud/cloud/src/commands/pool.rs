@@ -1,16 +1,17 @@
 //! `pool`: the commands for the pool driver, which places HSMs on hosts that the operator provides.
 //! They manage the hosts, the relays, and the links to tenants' subnets.
 
+use std::io::Write as _;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use casemate_control_plane::PoolHosts;
 use casemate_control_plane::driver::HostReport;
 use casemate_control_plane::network::{Subnet, bound_subnets};
 use casemate_control_plane::pool::Hosts;
-use casemate_installation::Backend;
 use casemate_installation::error::Result;
+use casemate_installation::{Backend, pool_key};
 use casemate_relay::{Link, LinkName};
 use casemate_seal::transfer;
 
@@ -25,6 +26,8 @@ const DRAIN_POLL: Duration = Duration::from_millis(500);
 pub(crate) enum Group {
     #[command(flatten)]
     Manage(Action),
+    #[command(flatten)]
+    Key(KeyAction),
     /// Serve HSMs' network interfaces in tenants' subnets, as the relay of one zone
     Relay(Relay),
 }
@@ -88,10 +91,37 @@ pub(crate) enum Action {
     Subnets,
 }
 
+/// The commands that need no installation, because they run on hosts too.
+#[derive(clap::Subcommand)]
+pub(crate) enum KeyAction {
+    /// Print a new pool key; run this on a host
+    NewKey,
+    /// Print the fingerprint of a pool key or a recovery key
+    Fingerprint {
+        /// A pool key, or any file of a recovery key
+        file: PathBuf,
+    },
+}
+
+impl KeyAction {
+    fn run(self) -> Result<()> {
+        match self {
+            Self::NewKey => {
+                let key = pool_key::generate()?;
+                transfer::note_printed_key(None)?;
+                std::io::stdout().write_all(key.expose())?;
+            }
+            Self::Fingerprint { file } => println!("{}", pool_key::hex_fingerprint(&file)?),
+        }
+        Ok(())
+    }
+}
+
 impl Configured<Group> {
     pub(super) fn run(self) -> Result<()> {
         match self.action {
             Group::Manage(action) => action.run(&self.config.path),
+            Group::Key(action) => action.run(),
             Group::Relay(relay) => relay.run(),
         }
     }
@@ -213,11 +243,12 @@ fn row(host: &HostReport) -> String {
         (address.to_string(), state.name(), if *attested { "attested" } else { "-" });
     let [version, daemon] = [version, daemon].map(|it| it.as_deref().unwrap_or("-"));
     let fault = fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
+    let pool_key = host.pool_key_fault.map(|it| format!(" ({})", it.words())).unwrap_or_default();
     let draining = if *drained && host.daemon.is_some() { " (draining)" } else { "" };
     let declined = host.declined.as_ref().map(|it| format!(" (declined {it})")).unwrap_or_default();
     let machine = host.machine.as_ref().map(|it| format!(" (on {it})")).unwrap_or_default();
 
     format!(
-        "{address:15} {zone} {kind:8} {state:8} {version:7} {daemon}{machine}{draining}{fault}{declined}"
+        "{address:15} {zone} {kind:8} {state:8} {version:7} {daemon}{machine}{draining}{fault}{pool_key}{declined}"
     )
 }

@@ -18,7 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use casemate_database::{Migration, Record, Schema};
-use casemate_sdk::provider::{Connection, Health};
+use casemate_sdk::Refusal;
+use casemate_sdk::provider::{Connection, Health, ProviderError};
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
@@ -213,6 +214,19 @@ impl Clusters {
             }
         }
         Err(invalid("the service cluster has no majority"))
+    }
+
+    /// Asks the first service cluster to approve, with its pool key, the move from the escrow key
+    /// `current` to its newest one. Returns nothing if it has no pool key, or does not hold `current`.
+    pub(crate) fn approve_escrow_successor(&self, current: &[u8]) -> Result<Vec<u8>> {
+        let (mut holder, health) = self.escrow_holder()?;
+        if health.pool_key.is_empty() {
+            return Ok(Vec::new());
+        }
+        match holder.approve_escrow_successor(current) {
+            Err(ProviderError::Refused(Refusal::BackupNotEscrowed)) => Ok(Vec::new()),
+            approval => Ok(approval?),
+        }
     }
 
     /// Polls a cluster over new connections.

@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use casemate_sdk::Refusal;
 use casemate_sdk::admin::AdminError;
 use casemate_sdk::provider::ProviderError;
 
@@ -11,6 +12,13 @@ pub(crate) type Result<T> = std::result::Result<T, HostingError>;
 const RESTORE: &str = "restore the cluster from before that: stop the front ends, run \
     `casemate-cloud installation stop-hsms`, and then `casemate-cloud cluster recover` with \
     --exact, and with --backup for a file of that time";
+
+/// How root lets a pool's hosts accept a recovery key. No message gives the fingerprint, because a
+/// thief may have put their own key into the credentials.
+pub const NAME_RECOVERY_KEY: &str = "run `casemate-cloud pool fingerprint FILE` on your own file \
+    of the current recovery key, and make the output the only line of \
+    /etc/casemate/pool/recipients on each host (if that does not help, someone has changed the \
+    key in the credentials)";
 
 /// Why an installation cannot be set up, or a maintenance step failed.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +80,14 @@ pub enum HostingError {
         /// The other such hosts.
         others: Vec<Ipv4Addr>,
     },
+    /// A cluster's HSMs refuse to encrypt their backups for the installation's current key.
+    #[error("{0} does not accept the next key for its backups: {advice}", advice = recipient_advice(.0))]
+    RecipientRefused(String),
+    /// A host does not have the pool key that the configuration names.
+    #[error(
+        "{0} lacks the pool key that `pool.key_sha256` names: give the host that key, or correct the setting if the hosts have a new one"
+    )]
+    NotPoolHost(Ipv4Addr),
     /// The named clusters were to be recovered, but they have a majority.
     #[error("{0} has a majority and needs no recovery")]
     HasMajority(String),
@@ -102,14 +118,38 @@ pub enum HostingError {
 }
 
 impl HostingError {
-    /// Whether someone has taken a service cluster out of the installation's control. Repeating the
-    /// call cannot help then.
+    /// The error of a change of the recipient of `cluster`.
+    pub(crate) fn of_recipient(cluster: &str, error: ProviderError) -> Self {
+        match error {
+            ProviderError::Refused(Refusal::RecipientNotNamed) => {
+                Self::RecipientRefused(cluster.into())
+            }
+            error => error.into(),
+        }
+    }
+
+    /// Whether a service cluster is out of the installation's control until a person acts.
+    /// Repeating the call cannot help then.
     #[must_use]
     pub const fn is_loss_of_control(&self) -> bool {
         matches!(
             self,
-            Self::AdminLoginChanged { .. } | Self::HasQuorum { .. } | Self::ForeignAuthority(_)
+            Self::AdminLoginChanged { .. }
+                | Self::HasQuorum { .. }
+                | Self::ForeignAuthority(_)
+                | Self::RecipientRefused(_)
         )
+    }
+}
+
+/// What lets `cluster` accept the installation's current key for its backups.
+pub(crate) fn recipient_advice(cluster: &str) -> &'static str {
+    match cluster.starts_with("service-") {
+        true => NAME_RECOVERY_KEY,
+        false => {
+            "give every host the same pool key. If they have it, service-1 does not hold this \
+             cluster's escrow key: see \"The pool key\" in the manual"
+        }
     }
 }
 

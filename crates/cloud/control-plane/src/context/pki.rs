@@ -120,7 +120,9 @@ impl Ca {
         params.extended_key_usages = vec![purpose];
 
         Ok(TlsFiles {
-            ca: self.certificate.clone(),
+            // The certificate is encoded afresh, because this text becomes part of a host's
+            // configuration, to which a writer of the credentials must not add settings.
+            ca: casemate_keyfile::certificates_to_pem(&[self.certificate_der()?]),
             certificate: params.signed_by(&key, &self.issuer()?)?.pem(),
             key: Zeroizing::new(key.serialize_pem()),
         })

@@ -10,16 +10,14 @@ use casemate_iam::Activity;
 use casemate_sdk::Refusal;
 use casemate_sdk::admin::backup::RestoreTarget;
 use casemate_sdk::backup_chain::{Link, Next, Verifier};
-use casemate_sdk::provider::{
-    Bind, Connection, Custody, Health, JoinRequest, ProviderError, Source,
-};
+use casemate_sdk::provider::{Bind, Connection, Custody, Health, ProviderError, Source};
 use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::monitor::Monitor;
 use super::observation::{Observation, View};
 use super::placement::claim_addresses;
-use super::plan::{ClusterKind, ClusterResources, Plan};
+use super::plan::{ClusterKind, ClusterResources, EmptyHsm, Plan};
 use super::record::{Deployment, Instance, LastBackup, Phase};
 use super::step::{Action, Step};
 use crate::config::HostingConfig;
@@ -92,23 +90,17 @@ impl<'a> Executor<'a> {
                 let newest = credentials.newest_authority()?;
                 self.connection(via)?.rotate_authority(&pinned, &newest)?;
             }
-            Action::RotateRecipient { via, key } => {
-                if self.resources.escrow_key()? != *key {
-                    return Err(invalid("the escrow key has changed again"));
-                }
+            Action::RotateRecipient { via, key } => self.rotate_recipient(via, key)?,
+            Action::Admit { via, hsm, pool_signature } => {
                 let pinned = self.pinned()?;
-                self.connection(via)?.rotate_recipient(key, &pinned)?;
-            }
-            Action::Admit { via, hsm } => {
-                let pinned = self.pinned()?;
-                self.connection(via)?.add_hsm(hsm, &pinned)?;
+                self.connection(via)?.add_pool_hsm(hsm, pool_signature, &pinned)?;
             }
             Action::Remove { via, member, leaving } => {
                 self.remove(via, member, leaving.as_deref())?;
             }
             Action::Close { via } => self.connection(via)?.close_cluster()?,
             Action::BackUp => self.back_up()?,
-            Action::Restore { target, identity } => self.restore(target, identity)?,
+            Action::Restore { target } => self.restore(target)?,
             Action::RaiseFeatureLevel { via, level } => {
                 self.connection(via)?.raise_feature_level(*level)?;
                 self.record_event("RaiseFeatureLevel", via, json!({ "featureLevel": level }));
@@ -235,6 +227,25 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
+    fn rotate_recipient(&mut self, via: &Instance, key: &[u8]) -> Result<()> {
+        if self.resources.escrow_key()? != key {
+            return Err(invalid("the escrow key has changed again"));
+        }
+
+        let (plan, health) = (self.plan, &self.view()?.health);
+        let approval = match health.pool_key.is_empty() {
+            true => Vec::new(),
+            false => self.resources.approve_recipient(&health.recipient_key)?,
+        };
+        let pinned = self.pinned()?;
+        let rotated = self.connection(via)?.rotate_approved_recipient(key, &approval, &pinned);
+        // Under customer custody, the provider's recipient is not in effect.
+        rotated.map_err(|error| match health.managed {
+            true => HostingError::of_recipient(&plan.id, error),
+            false => error.into(),
+        })
+    }
+
     fn prepare_adoption(&mut self, name: &str) -> Result<()> {
         if self.context.driver.address(name)?.is_none() {
             self.monitor.unknown.retain(|it| it.name != name);
@@ -326,13 +337,17 @@ impl<'a> Executor<'a> {
         }
     }
 
-    fn restore(&mut self, target: &Instance, identity: &JoinRequest) -> Result<()> {
+    fn restore(&mut self, target: &Instance) -> Result<()> {
         let last = self.record.backup.as_ref().ok_or_else(|| invalid("there is no backup"))?;
         let mut file = self.resources.open_backup(&last.content)?;
         let link = Link::read(&file).map_err(ProviderError::from)?;
         file.rewind()?;
 
-        let key = self.resources.unlock_backup(link.header(), identity)?;
+        let health = self.seen.health(target).ok_or_else(|| invalid("no HSM answers"))?;
+        let identity =
+            health.identity.as_ref().ok_or_else(|| invalid("the HSM has no keys yet"))?;
+        let empty = EmptyHsm { address: target.provider_ip, health, identity };
+        let key = self.resources.unlock_backup(link.header(), &empty)?;
         let needs_customer = key.is_none();
 
         match self.connection(target)?.restore_chain([Ok(BufReader::new(file))], key) {

@@ -42,7 +42,7 @@ pub(crate) use executor::{most_advanced, take_backup};
 use monitor::Monitor;
 use observation::Observation;
 pub(crate) use placement::claim_addresses;
-use plan::{ClusterResources, Plan};
+use plan::{ClusterKind, ClusterResources, Plan};
 use planner::{Decision, RULES, Setting, Situation};
 use reason::Reason;
 use record::{Deployment, Phase};
@@ -50,7 +50,7 @@ use report::{Problem, Report};
 
 use self::executor::Executor;
 use crate::context::Context;
-use crate::context::error::{HostingError, Result};
+use crate::context::error::{HostingError, Result, invalid};
 use crate::pool::drains;
 
 /// What the database has about one cluster's daemons.
@@ -107,6 +107,7 @@ pub(crate) fn reconcile(
             }
             Err(HostingError::Superseded) => return Err(HostingError::Superseded),
             Err(HostingError::Waiting(message)) => blocked.push(Reason::NeedsCustomer(message)),
+            Err(HostingError::RecipientRefused(_)) => blocked.push(Reason::RecipientRefused),
             Err(error) => problem = problem.or(Some(Problem { step: name, error })),
         }
     }
@@ -151,6 +152,12 @@ fn observe(
     let record = &stored.record;
     let seen = monitor.poll(context, record)?;
     monitor.log_failures(record, &seen);
+
+    // A forged record must not have a service cluster treated, or deleted, as a customer's.
+    let is_service = |it| seen.health(it).is_some_and(|health| !health.escrow_key.is_empty());
+    if plan.kind != ClusterKind::Service && record.instances.iter().any(is_service) {
+        return Err(invalid("its record names an HSM of a service cluster"));
+    }
 
     let mut setting = setting(context, resources, stored, &seen)?;
     if setting.on_hosts && Situation::new(plan, record, &seen, &setting).needs_vacancies() {

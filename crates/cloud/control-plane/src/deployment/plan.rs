@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::observation::Unknown;
 use super::record::Slot;
-use crate::context::credentials::Credentials;
+use crate::context::Context;
 use crate::context::error::Result;
 use crate::driver::Interface;
 use crate::model::Hsm;
@@ -49,7 +49,13 @@ impl Recipient {
     pub(crate) const ROTATION_LEVEL: u32 = 3;
 
     /// The recipient of a service cluster's backups.
-    pub(crate) fn recovery(credentials: &Credentials) -> Result<Self> {
+    pub(crate) fn recovery(context: &Context) -> Result<Self> {
+        // No root names a key for isolated scratch HSMs, whose backups nobody keeps.
+        if context.config.isolation.is_some() {
+            return Ok(Self::Unchanged);
+        }
+
+        let credentials = &context.credentials;
         let retired = credentials.retired_recovery_keys()?;
         Ok(Self::Recovery { key: credentials.recovery_key()?, retired })
     }
@@ -129,12 +135,24 @@ pub(crate) fn with_witness(cluster: &str, mut slots: Vec<Slot>, zones: &[String]
     slots
 }
 
+/// A daemon that waits for a backup.
+pub(crate) struct EmptyHsm<'a> {
+    pub(crate) address: Ipv4Addr,
+    pub(crate) health: &'a Health,
+    pub(crate) identity: &'a JoinRequest,
+}
+
 /// What a cluster needs from its installation, such as its secrets and a place for backups.
 pub(crate) trait ClusterResources {
     /// The passphrase that seals an instance at rest.
     fn passphrase(&self, instance: &str) -> Result<Zeroizing<String>>;
     /// The backup recipient under managed custody.
     fn escrow_key(&self) -> Result<Vec<u8>>;
+    /// The pool key's approval of the move from the recipient `current` to [`Self::escrow_key`].
+    /// Empty if there is none.
+    fn approve_recipient(&self, _current: &[u8]) -> Result<Vec<u8>> {
+        Ok(Vec::new())
+    }
     /// Stores a verified backup of the cluster that `source` describes, and returns its name.
     fn store_backup(&self, backup: File, link: &Link, source: &Health) -> Result<String>;
     /// Records a further backup with the content of the last one, because the cluster is unchanged.
@@ -151,7 +169,7 @@ pub(crate) trait ClusterResources {
         Ok(())
     }
     /// The backup's key, encrypted for `target`; `None` if only the customer has it.
-    fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>>;
+    fn unlock_backup(&self, header: &[u8], target: &EmptyHsm<'_>) -> Result<Option<Vec<u8>>>;
     /// The time, if the installation's clocks agree on it.
     fn agreed_time(&self) -> Option<UnixMillis>;
     /// The feature level below which the installation can no longer be rolled back.

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use casemate_crypto::digest::sha256;
 use serde::{Deserialize, Serialize};
 
-use super::plan::{ClusterKind, Plan};
+use super::plan::{ClusterKind, Plan, Recipient};
 use super::remedy::Remedy;
-use crate::context::error::HostingError;
+use crate::context::error::{HostingError, recipient_advice};
 
 pub(crate) const NO_MAJORITY: &str = "No majority of the HSMs is reachable, so writes are \
     rejected. Nothing is replaced or rolled back automatically.";
@@ -100,6 +101,8 @@ pub(crate) enum Reason {
     RecoveryInterrupted {
         outdated: Vec<Ipv4Addr>,
     },
+    /// The pool key keeps the cluster from encrypting its backups for the current key.
+    RecipientRefused,
     UpgradeHalted(FaultyDaemon),
     /// A daemon makes no progress, and a replacement is not justified.
     Stuck(FaultyDaemon),
@@ -175,6 +178,7 @@ impl Reason {
                 format!("{NO_MAJORITY} Waiting for {}.", labels.join(", "))
             }
             Self::RecoveryInterrupted { .. } => "Waiting for the operator's recovery key.".into(),
+            Self::RecipientRefused => "Waiting for the operator to renew the backups' key.".into(),
             Self::MajorityLost { .. } => format!(
                 "{NO_MAJORITY} To continue from the most advanced copy, delete all HSMs and \
                  create new ones."
@@ -235,6 +239,9 @@ impl Reason {
             Self::UpgradeHalted(it) => {
                 ("upgrade_halted", format!("the upgrade is halted: {}", it.complaint))
             }
+            Self::RecipientRefused => {
+                ("recipient_stuck", "the pool key does not allow the change".into())
+            }
             Self::Stuck(it) => ("daemon_stuck", it.complaint.clone()),
             Self::Exposed { zone, .. } => {
                 ("zone_exposed", format!("no majority would be left without zone {zone}"))
@@ -277,6 +284,13 @@ impl Reason {
             Self::Stuck(it) if it.silent_host.is_some() => revive(std::slice::from_ref(it)),
             Self::Stuck(it) => {
                 (format!("Fix the cause; see the log of {}.", it.daemon), vec![it.remedy()])
+            }
+            Self::RecipientRefused => {
+                let mut text = format!("To allow it, {}.", recipient_advice(&plan.id));
+                if let Recipient::Escrow(key) = &plan.recipient {
+                    text += &format!(" The new escrow key is {}.", hex::encode(sha256(&[key])));
+                }
+                (text, Vec::new())
             }
             Self::Exposed { zone_remedy, .. } => spread(*zone_remedy),
             _ => ("Restore the cluster onto a pool with attested hosts.".into(), Vec::new()),

@@ -66,6 +66,7 @@ pub(super) enum Action {
     Admit {
         via: Instance,
         hsm: Box<JoinRequest>,
+        pool_signature: Vec<u8>,
     },
     /// Removes a member, and also succeeds if it was already gone. If the cluster refuses because
     /// it needs the member, `leaving` returns to the phase `Member`.
@@ -81,7 +82,6 @@ pub(super) enum Action {
     BackUp,
     Restore {
         target: Instance,
-        identity: Box<JoinRequest>,
     },
     RaiseFeatureLevel {
         via: Instance,

@@ -98,6 +98,27 @@ impl HostState {
     }
 }
 
+/// How a host differs from `pool.key_sha256`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PoolKeyFault {
+    /// The host has no pool key.
+    Missing,
+    /// The host has another pool key.
+    Other,
+}
+
+impl PoolKeyFault {
+    /// What the host has, such as "no pool key".
+    #[must_use]
+    pub const fn words(self) -> &'static str {
+        match self {
+            Self::Missing => "no pool key",
+            Self::Other => "another pool key",
+        }
+    }
+}
+
 /// The state of one host, as the operator sees it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -122,6 +143,18 @@ pub struct HostReport {
     /// Whether the host trusts a former installation CA, and so needs a new `pool host-config`.
     #[serde(default)]
     pub needs_config: bool,
+    /// The fingerprint of the pool key that the host's process has.
+    #[serde(default)]
+    pub pool_key: Option<String>,
+    /// How that key differs from the configured one. A free host then gets no daemon.
+    #[serde(default)]
+    pub pool_key_fault: Option<PoolKeyFault>,
+    /// The fingerprints that the host's root has named as recipients of backups.
+    #[serde(default)]
+    pub recipients: Vec<String>,
+    /// Whether a retired recovery key is among them, to which a thief could move the backups.
+    #[serde(default)]
+    pub names_retired_key: bool,
     /// The accept list that a host in standby has last declined, and why. The host may still suit
     /// other clusters.
     #[serde(default)]

@@ -18,7 +18,7 @@ use std::net::Ipv4Addr;
 use casemate_aws_wire::AccountId;
 pub use casemate_local::Bootstrap;
 use casemate_sdk::provider::Custody;
-pub use inventory::{HostReport, HostState, Inventory, Vacancy};
+pub use inventory::{HostReport, HostState, Inventory, PoolKeyFault, Vacancy};
 pub use kubernetes::KubernetesConfig;
 pub(crate) use kubernetes::network_policy_refusal_reason;
 pub use machines::Machines;

@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Addresses, CLIENT_PORT, Driver, Hindrance, Launch, PEER_PORT, PROVIDER_PORT, Presence,
 };
-use crate::config::HostingConfig;
+use crate::config::{HostingConfig, Isolation};
 use crate::files;
 
 const OWNER_FILE: &str = "owner.json";
@@ -58,6 +59,7 @@ pub struct ProcessDriver {
     /// A hash of the program. It is computed at first use, because most commands do not need it.
     release: OnceLock<String>,
     passphrase_rounds: Option<u32>,
+    isolation: Option<Isolation>,
     end_with_parent: fn(&mut Command),
 }
 
@@ -77,6 +79,7 @@ impl ProcessDriver {
             opened,
             release: OnceLock::new(),
             passphrase_rounds: config.passphrase_rounds,
+            isolation: config.isolation.clone(),
             end_with_parent: |_| {},
         })
     }
@@ -112,7 +115,7 @@ impl ProcessDriver {
         listen: Ipv4Addr,
         command: impl FnOnce(&Path, &Path) -> io::Result<Command>,
     ) -> io::Result<()> {
-        let daemon = self.daemon(&launch.name);
+        let daemon = self.daemon(&launch.name)?;
         if start == Start::UnlessRunning {
             fs::create_dir_all(daemon.directory()).map_err(files::at(daemon.directory()))?;
         }
@@ -147,12 +150,20 @@ impl ProcessDriver {
         self.start_with(launch, start, launch.client_ip(), |_, program| {
             let mut command = Command::new(program);
             command.env_clear().envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)));
+            if let Some(Isolation { pool_key, group }) = &self.isolation {
+                command.gid(*group).arg("--pool-key").arg(pool_key);
+            }
             Ok(command)
         })
     }
 
-    fn daemon(&self, name: &str) -> Daemon {
-        Daemon::at(self.directory.join(name))
+    /// Names come from the database, and a forged one must not lead out of this driver's directory.
+    fn daemon(&self, name: &str) -> io::Result<Daemon> {
+        if Path::new(name).file_name() != Some(name.as_ref()) {
+            let fault = format!("{name:?} is not the name of a daemon");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, fault));
+        }
+        Ok(Daemon::at(self.directory.join(name)))
     }
 }
 
@@ -302,7 +313,7 @@ impl Driver for ProcessDriver {
     }
 
     fn is_interrupted(&self, name: &str) -> bool {
-        let daemon = self.daemon(name);
+        let Ok(daemon) = self.daemon(name) else { return false };
         let has = |file| daemon.directory().join(file).exists();
         let has_data = has("data/module.sealed") || has("data/witness.sealed");
         has_data && has(STARTED_FILE) && matches!(daemon.try_pid(), Ok(None))
@@ -313,7 +324,7 @@ impl Driver for ProcessDriver {
     }
 
     fn find(&self, name: &str) -> io::Result<Presence> {
-        let daemon = self.daemon(name);
+        let daemon = self.daemon(name)?;
         let running = daemon.try_pid().map_err(io::Error::other)?.is_some();
         let last_error = (!running && daemon.exists()).then(|| daemon.last_error());
 
@@ -330,7 +341,7 @@ impl Driver for ProcessDriver {
     }
 
     fn stop(&self, name: &str) -> io::Result<()> {
-        let daemon = self.daemon(name);
+        let daemon = self.daemon(name)?;
         let _lock = lock(&daemon)?;
 
         // The daemon is stopped even if the file stays, as on a read-only disk.
@@ -341,12 +352,12 @@ impl Driver for ProcessDriver {
     }
 
     fn interrupt(&self, name: &str) -> io::Result<()> {
-        let daemon = self.daemon(name);
+        let daemon = self.daemon(name)?;
         daemon.stop().or_else(|_| daemon.kill()).map_err(io::Error::other)
     }
 
     fn destroy(&self, name: &str) -> io::Result<()> {
-        let daemon = self.daemon(name);
+        let daemon = self.daemon(name)?;
         let _lock = lock(&daemon)?;
         daemon.kill().and_then(|()| daemon.remove()).map_err(io::Error::other)
     }
@@ -356,17 +367,17 @@ impl Driver for ProcessDriver {
     }
 
     fn address(&self, name: &str) -> io::Result<Option<Addresses>> {
-        let directory = self.directory.join(name);
-        if !directory.is_dir() {
+        let Some(daemon) = self.daemon(name).ok().filter(|it| it.directory().is_dir()) else {
             return Ok(None);
-        }
+        };
+        let directory = daemon.directory();
         let owner = read_if_present(&directory.join(OWNER_FILE))?;
         let owner = owner.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
         Ok(read_if_present(&directory.join("hsmd.toml"))?.and_then(|text| addresses(&text, owner)))
     }
 
     fn rotate_log(&self, name: &str) -> io::Result<()> {
-        let log = self.directory.join(name).join("log");
+        let log = self.daemon(name)?.directory().join("log");
         rotate(&log, LOG_BYTES_MAX).map_err(files::at(&log))
     }
 }
@@ -390,6 +401,22 @@ mod tests {
         // Records store this value, so a change of the hash would restart every daemon.
         assert_eq!(driver.release().unwrap(), "5b4feaea06113936");
         assert!(ProcessDriver::new(&config).is_err());
+    }
+
+    #[test]
+    fn a_recorded_name_cannot_lead_to_another_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut config = HostingConfig::new(directory.path(), "127.0.128.0/17".parse().unwrap());
+        config.program = std::env::current_exe().ok();
+        let (driver, victim) = (ProcessDriver::new(&config).unwrap(), directory.path().join("a"));
+        for folder in [&victim, &driver.directory] {
+            fs::create_dir(folder).unwrap();
+        }
+
+        for name in ["../a", "..", "", victim.to_str().unwrap()] {
+            assert!(driver.destroy(name).is_err(), "{name}");
+        }
+        assert!(victim.exists() && driver.directory.exists());
     }
 
     #[test]

@@ -15,6 +15,8 @@ const SERVICE_CLIENTS_MAX: usize = 256;
 pub struct PoolConfig {
     /// The hosts, each of which runs `casemate-hsmd` in standby.
     pub hosts: Vec<HostEntry>,
+    /// The fingerprint of the hosts' pool key, in hexadecimal.
+    key_sha256: Option<String>,
     /// The relays, at most one for each zone.
     #[serde(default)]
     pub relays: Vec<RelayEntry>,
@@ -61,6 +63,10 @@ impl PoolConfig {
             return Err(format!("`pool.hosts` must list 1 to {HOSTS_MAX} hosts"));
         }
 
+        if self.key_sha256.is_some() && self.key_fingerprint().is_none() {
+            return Err("`pool.key_sha256` must be 64 hexadecimal digits".into());
+        }
+
         let (mut seen, mut zones) = (BTreeSet::new(), BTreeMap::new());
         for HostEntry { address, zone, machine, .. } in &self.hosts {
             let fault = if !seen.insert(address) {
@@ -94,6 +100,12 @@ impl PoolConfig {
             ));
         }
         Ok(())
+    }
+
+    /// The fingerprint of the hosts' pool key, if the table names one.
+    #[must_use]
+    pub fn key_fingerprint(&self) -> Option<[u8; 32]> {
+        hex::decode(self.key_sha256.as_ref()?).ok()?.try_into().ok()
     }
 
     /// The address of the relay in `zone`, which is a zone's name or only its letter.

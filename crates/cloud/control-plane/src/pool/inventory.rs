@@ -5,6 +5,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
+use casemate_crypto::digest::sha256;
 use casemate_iam::Activity;
 use casemate_sdk::provider::{Claim, Connection, Custody, Host};
 use serde_json::json;
@@ -13,7 +14,7 @@ use super::config::HostEntry;
 use super::hosts::{ask_each, claim_named};
 use super::orders::{Order, Task};
 use super::{PoolDriver, drains};
-use crate::driver::{HostReport, HostState, Inventory, Machines, Vacancy};
+use crate::driver::{HostReport, HostState, Inventory, Machines, PoolKeyFault, Vacancy};
 use crate::network::{PROVIDER_POOL, allocations};
 
 impl PoolDriver {
@@ -28,6 +29,15 @@ impl PoolDriver {
             ))
         } else {
             None
+        }
+    }
+
+    /// Appliances have no pool key, because their configuration is not secret.
+    fn pool_key_fault(&self, host: &Host) -> Option<PoolKeyFault> {
+        let wanted = self.hosts.config.key_fingerprint().filter(|_| !host.attested)?;
+        match host.pool_key_sha256.as_slice() {
+            [] => Some(PoolKeyFault::Missing),
+            found => (found != wanted).then_some(PoolKeyFault::Other),
         }
     }
 
@@ -85,8 +95,11 @@ impl Inventory for PoolDriver {
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy> {
         let survey = self.hosts.survey();
         let free = survey.iter().filter(|(entry, host)| {
-            let is_free =
-                |it: &Host| it.claim.is_none() && self.refusal_reason(entry, it).is_none();
+            let is_free = |it: &Host| {
+                it.claim.is_none()
+                    && self.refusal_reason(entry, it).is_none()
+                    && self.pool_key_fault(it).is_none()
+            };
             entry.attested == terms.is_some() && host.as_ref().is_ok_and(is_free)
         });
         let mut free: Vec<_> = free.map(|(entry, _)| entry.clone()).collect();
@@ -131,6 +144,8 @@ impl Inventory for PoolDriver {
         let orders = self.run(Order::all(&self.database))?;
         let is_retired =
             |name: &str| orders.iter().any(|it| it.task == Task::Zeroize && it.daemon == name);
+        let retired = self.hosts.credentials.retired_recovery_keys().map_err(io::Error::other)?;
+        let retired = Vec::from_iter(retired.iter().map(|it| hex::encode(sha256(&[it]))));
 
         let report = |(entry, answer): &(HostEntry, Result<Host, String>)| {
             let HostEntry { address, zone, attested, .. } = *entry;
@@ -143,6 +158,11 @@ impl Inventory for PoolDriver {
                 Ok(Host { failure: cause, .. }) | Err(cause) => Some(cause.clone()),
             };
 
+            let pool_key = host.map(|it| hex::encode(&it.pool_key_sha256));
+            let pool_key_fault = host.and_then(|it| self.pool_key_fault(it));
+            let recipients = host.iter().flat_map(|it| &it.recipients_sha256);
+            let recipients = Vec::from_iter(recipients.map(hex::encode));
+
             let declined = host.filter(|_| daemon.is_none()).map(|it| it.failure.clone());
             let drained = allocated.contains_key(&drains::owner(address));
             let holders = allocated.values().filter(|it| **it == address).count();
@@ -151,7 +171,7 @@ impl Inventory for PoolDriver {
                 Some(_) if host.is_some_and(|it| it.running) => HostState::Running,
                 Some(_) => HostState::Stopped,
                 None if drained && holders == 1 => HostState::Drained,
-                None if fault.is_some() => HostState::Unusable,
+                None if fault.is_some() || pool_key_fault.is_some() => HostState::Unusable,
                 None if holders > 0 => HostState::Reserved,
                 None => HostState::Free,
             };
@@ -167,6 +187,10 @@ impl Inventory for PoolDriver {
                 version,
                 fault,
                 needs_config: host.is_some() && self.hosts.is_outdated(address),
+                pool_key: pool_key.filter(|it| !it.is_empty()),
+                pool_key_fault,
+                names_retired_key: recipients.iter().any(|it| retired.contains(it)),
+                recipients,
                 declined: declined.filter(|it| !it.is_empty()),
                 drained,
                 set_aside: false,

@@ -11,7 +11,7 @@ use casemate_aws_wire::UnixMillis;
 use casemate_sdk::admin::Admin;
 use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_sdk::backup_chain::Link;
-use casemate_sdk::provider::{Health, JoinRequest, Lifecycle};
+use casemate_sdk::provider::{Health, Lifecycle, is_pool_host};
 use casemate_sdk::{AttributeType, Attributes, ClusterId, KeySpec, Role};
 use zeroize::Zeroizing;
 
@@ -23,7 +23,9 @@ use crate::clusters::{FIRST_SERVICE_CLUSTER, ServiceCluster};
 use crate::context::error::{HostingError, Result, invalid};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::View;
-use crate::deployment::plan::{ClusterKind, ClusterResources, Plan, Recipient, with_witness};
+use crate::deployment::plan::{
+    ClusterKind, ClusterResources, EmptyHsm, Plan, Recipient, with_witness,
+};
 use crate::deployment::record::Slot;
 use crate::deployment::report::{IDLE_PAUSE, Overall, Report, start_up_pause};
 use crate::{deployment, files};
@@ -96,7 +98,7 @@ impl Service<'_> {
         Ok(Plan {
             id: self.name.to_owned(),
             kind: ClusterKind::Service,
-            recipient: Recipient::recovery(&self.passes.context.credentials)?,
+            recipient: Recipient::recovery(&self.passes.context)?,
             attested: None,
             ending: false,
             account: None,
@@ -212,10 +214,16 @@ impl ClusterResources for Service<'_> {
         self.files().prune(&Position::of(newest))
     }
 
-    fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>> {
+    fn unlock_backup(&self, header: &[u8], target: &EmptyHsm<'_>) -> Result<Option<Vec<u8>>> {
+        // A thief of the credentials can pose as any host, but cannot sign with the pool key.
+        let pool_key = self.passes.context.config.pool_key_sha256;
+        if pool_key.is_some_and(|it| !is_pool_host(target.health, &it)) {
+            return Err(HostingError::NotPoolHost(target.address));
+        }
+
         let mut result = Err(invalid("only the recovery key opens a service cluster's backup"));
         for key in self.recovery_keys {
-            result = result.or_else(|_| Ok(key.rewrap(header, target)?));
+            result = result.or_else(|_| Ok(key.rewrap(header, target.identity)?));
         }
         result.map(Some)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_sdk::Refusal;
 use casemate_sdk::backup_chain::Link;
-use casemate_sdk::provider::{Health, JoinRequest, Lifecycle, ProviderError};
+use casemate_sdk::provider::{Health, Lifecycle, ProviderError};
 use casemate_x509::{Validity, from_pem, parse_all};
 use zeroize::Zeroizing;
 
@@ -21,7 +21,9 @@ use crate::context::{Context, pki};
 use crate::deployment::Stored;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::{Unknown, View};
-use crate::deployment::plan::{ClusterKind, ClusterResources, Plan, Recipient, with_witness};
+use crate::deployment::plan::{
+    ClusterKind, ClusterResources, EmptyHsm, Plan, Recipient, with_witness,
+};
 use crate::deployment::record::{Deployment, LastBackup, Slot};
 use crate::deployment::report::{Condition, Problem, Report};
 use crate::driver::Inventory;
@@ -327,6 +329,10 @@ impl ClusterResources for Tenant<'_> {
         Ok(self.passes.clusters.escrow_holder()?.1.escrow_key)
     }
 
+    fn approve_recipient(&self, current: &[u8]) -> Result<Vec<u8>> {
+        self.passes.clusters.approve_escrow_successor(current)
+    }
+
     fn store_backup(&self, backup: File, link: &Link, source: &Health) -> Result<String> {
         self.passes.copies.note_backup(&self.cluster.id, link, source)?;
         tenant_backups::store(&self.passes.context, &self.new_backup(source)?, backup)
@@ -363,13 +369,14 @@ impl ClusterResources for Tenant<'_> {
         adoption::enlist(&self.passes.context, &self.cluster.id, daemon)
     }
 
-    fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>> {
+    fn unlock_backup(&self, header: &[u8], target: &EmptyHsm<'_>) -> Result<Option<Vec<u8>>> {
         if self.cluster.custody == Custody::Attested {
             return Ok(None);
         }
         let (mut service, health) = self.passes.clusters.escrow_holder()?;
         let authority = self.passes.context.credentials.pinned_authority(&health.authority)?;
-        match service.rewrap(header, target, &authority) {
+        let signature = &target.health.pool_signature;
+        match service.rewrap_for_pool_hsm(header, target.identity, signature, &authority) {
             Err(ProviderError::Refused(Refusal::BackupNotEscrowed)) => Ok(None),
             key => Ok(Some(key?)),
         }

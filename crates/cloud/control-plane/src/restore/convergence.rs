@@ -12,7 +12,7 @@ use crate::deployment::monitor::Monitor;
 use crate::deployment::plan::Recipient;
 use crate::deployment::reason::Reason;
 use crate::deployment::remedy::Remedy;
-use crate::deployment::report::{Overall, Report, ServiceEnding};
+use crate::deployment::report::{Overall, Problem, Report, ServiceEnding};
 use crate::reconciler::{TICK, tenant};
 
 /// How long the restore of one cluster may take.
@@ -50,12 +50,22 @@ impl Restorer {
 
         let mut has_advised = false;
         let ending = self.converge(pass, |report| {
+            if let Some(Problem { error: HostingError::NotPoolHost(host), .. }) = report.problem {
+                return Some(Err(HostingError::NotPoolHost(host)));
+            }
+
             let ending = report.ending_of_service();
             if ending == Some(ServiceEnding::OutdatedHosts) {
                 return self.outdated_hosts_error(name).map(Err);
             }
 
             let is_short = report.lacks_capacity() && !report.pause.is_zero();
+            if is_short
+                && report.slots.is_empty()
+                && let Some(host) = self.empty_host_without_pool_key()
+            {
+                return Some(Err(HostingError::NotPoolHost(host)));
+            }
             if is_short && !std::mem::replace(&mut has_advised, true) {
                 self.advise_on_hosts(name, progress);
             }
@@ -66,6 +76,11 @@ impl Restorer {
             progress(&format!("{name} serves, and gets its other HSMs when hosts are free"));
         }
         Ok(())
+    }
+
+    fn empty_host_without_pool_key(&self) -> Option<Ipv4Addr> {
+        let mut hosts = self.context.driver.inventory()?.hosts().ok()?.into_iter();
+        hosts.find(|it| it.daemon.is_none() && it.pool_key_fault.is_some()).map(|it| it.address)
     }
 
     /// Returns the empty hosts that could take a service HSM if they had the current installation

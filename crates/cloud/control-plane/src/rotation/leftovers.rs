@@ -2,14 +2,15 @@
 
 use std::net::Ipv4Addr;
 
+use casemate_crypto::digest::sha256;
 use casemate_sdk::provider::Stage;
 
 use super::Rotation;
 use crate::clusters::is_service_cluster;
-use crate::context::error::Result;
+use crate::context::error::{NAME_RECOVERY_KEY, Result};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::record::{Deployment, Instance, Phase};
-use crate::driver::Inventory;
+use crate::driver::{HostReport, Inventory};
 
 /// Something to which the old credentials may still give access.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +74,21 @@ impl Rotation {
             found.extend(outdated_relays(pool));
         }
         Ok(found)
+    }
+
+    /// Lists the hosts with a pool key that would refuse the current recovery key, or would still
+    /// accept a retired one.
+    pub fn hosts_without_recovery_key(&self) -> Result<Vec<Leftover>> {
+        let Some(pool) = self.context.driver.inventory() else { return Ok(Vec::new()) };
+        let current = hex::encode(sha256(&[&self.context.credentials.recovery_key()?]));
+        let is_behind = |it: &HostReport| {
+            it.pool_key.is_some() && (it.names_retired_key || !it.recipients.contains(&current))
+        };
+
+        let what =
+            format!("the host does not name the new recovery key alone; {NAME_RECOVERY_KEY}");
+        let behind = pool.hosts()?.into_iter().filter(is_behind);
+        Ok(behind.map(|it| Leftover::for_operator(it.address.to_string(), &what)).collect())
     }
 
     /// Describes the first thing in a cluster that still depends on the old credentials, if any.

@@ -10,7 +10,7 @@ use crate::backups::lineage::Position;
 use crate::backups::service::BackupFiles;
 use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER};
 use crate::context::Context;
-use crate::context::error::{Result, invalid};
+use crate::context::error::{HostingError, Result, invalid};
 use crate::deployment::observation::View;
 use crate::deployment::plan::{ClusterKind, Recipient};
 use crate::deployment::take_backup;
@@ -29,7 +29,7 @@ impl Recipients {
     pub fn rotate_escrow_key(&self) -> Result<()> {
         // Move to the current recovery key first. Otherwise a retired recovery key would decrypt
         // the backup that holds the new escrow key.
-        let recovery = Recipient::recovery(&self.context.credentials)?;
+        let recovery = Recipient::recovery(&self.context)?;
         let view = self.move_recipient(FIRST_SERVICE_CLUSTER, &recovery)?;
 
         let authority = self.context.credentials.pinned_authority(&view.health.authority)?;
@@ -42,7 +42,7 @@ impl Recipients {
     /// Moves every cluster to the current recovery key or escrow key now. Returns a line with the
     /// reason for each cluster that remains on an old key.
     pub fn roll_out(&self) -> Result<Vec<String>> {
-        let recovery = Recipient::recovery(&self.context.credentials)?;
+        let recovery = Recipient::recovery(&self.context)?;
         let (services, tenants): (Vec<_>, Vec<_>) =
             self.clusters.hosted()?.into_iter().partition(|it| it.kind == ClusterKind::Service);
         let behind = |id: &str, recipient: &Recipient| {
@@ -70,7 +70,15 @@ impl Recipients {
 
         if let Some(key) = recipient.successor_of(&view.health.recipient_key) {
             let authority = self.context.credentials.pinned_authority(&view.health.authority)?;
-            view.from.connect(&self.context)?.rotate_recipient(key, &authority)?;
+            let approval = match recipient {
+                Recipient::Escrow(_) if !view.health.pool_key.is_empty() => {
+                    self.clusters.approve_escrow_successor(&view.health.recipient_key)?
+                }
+                _ => Vec::new(),
+            };
+            let mut hsm = view.from.connect(&self.context)?;
+            hsm.rotate_approved_recipient(key, &approval, &authority)
+                .map_err(|error| HostingError::of_recipient(id, error))?;
         }
         Ok(view)
     }

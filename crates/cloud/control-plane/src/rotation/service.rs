@@ -167,6 +167,11 @@ impl Rotation {
             hsm.rotate_authority(&pinned, &newest)?;
         }
 
+        // No root names a key for isolated scratch HSMs, whose backups nobody keeps.
+        if self.context.config.isolation.is_some() {
+            return Ok(());
+        }
+
         let present = &view.health.recipient_key;
         let wanted = credentials.recovery_key()?;
         if *present != wanted && !credentials.retired_recovery_keys()?.contains(present) {
@@ -175,7 +180,7 @@ impl Rotation {
                 "its backups were encrypted for an unknown key, whose owner may have all its keys"
             );
         }
-        Ok(hsm.rotate_recipient(&wanted, &newest)?)
+        hsm.rotate_recipient(&wanted, &newest).map_err(|it| HostingError::of_recipient(name, it))
     }
 
     /// Finds the version of the secrets, among `candidates`, whose root CA issued the cluster's

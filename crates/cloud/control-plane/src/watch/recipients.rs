@@ -5,7 +5,7 @@ use std::io;
 
 use casemate_crypto::digest;
 use casemate_sdk::admin::backup::Recipient;
-use casemate_sdk::provider::Source;
+use casemate_sdk::provider::{NO_RECIPIENT_SHA256, Source};
 
 use crate::context::Context;
 use crate::context::error::{Result, waiting};
@@ -27,7 +27,7 @@ pub(crate) struct FoundRecipient {
 
 impl FoundRecipient {
     pub(crate) fn is_placeholder(&self) -> bool {
-        self.key_sha256 == digest::sha256(&[&placeholder().key])
+        self.key_sha256 == NO_RECIPIENT_SHA256
     }
 }
 
@@ -92,8 +92,9 @@ mod tests {
     fn the_placeholder_is_a_valid_key_that_never_changes() {
         let key = placeholder().key;
         assert!(casemate_crypto::hybrid::seal(&key, &[], &[]).is_ok());
+        assert_eq!(digest::sha256(&[&key]), NO_RECIPIENT_SHA256);
         assert_eq!(
-            hex::encode(digest::sha256(&[&key])),
+            hex::encode(NO_RECIPIENT_SHA256),
             "010ed294f5ba0d7b73477b60e71933b24cad2a203444e9e9ba81b7d494d45264"
         );
     }

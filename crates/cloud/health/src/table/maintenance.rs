@@ -8,6 +8,8 @@ use super::{STALLED_BACKUP, STALLED_WORK, pool};
 use crate::finding::Findings;
 use crate::observation::{Observation, Phase, Reconciler, is_customers};
 use crate::row::Alert::{Page, Ticket};
+use crate::row::Answer::No;
+use crate::row::Claim::Safe;
 use crate::row::Step::{Run, Start};
 use crate::row::{Row, section};
 
@@ -43,6 +45,11 @@ section! {
         action: BY_CAUSE,
         explains: &[&["hsm_down", "customer_backup_lags", "key_store_down"]],
     } example { "reconciler": { "blocked": [{ "cluster": "service-1", "reason": "no_capacity", "message": "", "action": "", "remedy": [] }] } }
+    RECIPIENT_STUCK("recipient_stuck", Critical, Ticket("MaintenanceBlocked", "5m")) {
+        summary: "{A cluster} still encrypts its backups for a former key.",
+        action: "Name the current key on the pool's hosts.",
+        denies: &[(Safe, No, "backups need a former key")],
+    } example { "reconciler": { "blocked": [{ "cluster": "service-1", "reason": "recipient_stuck", "message": "", "action": "", "remedy": [] }] } }
     ZONE_EXPOSED("zone_exposed", Warning, Ticket("ZoneExposed", "30m")) {
         summary: "{A cluster} would not survive the loss of a zone.",
         action: BY_CAUSE,
@@ -88,7 +95,11 @@ fn judge(seen: &Observation, found: &mut Findings) {
         // A service cluster that only lacks a host still serves, and other findings report how
         // well.
         let is_mild = is_customers(&obstacle.cluster) || obstacle.reason == "no_capacity";
-        let row = if is_mild { &MAINTENANCE_BLOCKED } else { &SERVICE_BLOCKED };
+        let row = match obstacle.reason.as_str() {
+            "recipient_stuck" => &RECIPIENT_STUCK,
+            _ if is_mild => &MAINTENANCE_BLOCKED,
+            _ => &SERVICE_BLOCKED,
+        };
         add_obstacle(seen, row, obstacle, found);
     }
     for obstacle in &state.exposed {

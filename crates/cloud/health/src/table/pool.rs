@@ -1,7 +1,9 @@
 //! Findings about a pool's hosts, security groups and relays.
 
-use casemate_control_plane::Remedy;
-use casemate_control_plane::driver::{HostReport, HostState, NetworkReport, RelayReport};
+use casemate_control_plane::driver::{
+    HostReport, HostState, NetworkReport, PoolKeyFault, RelayReport,
+};
+use casemate_control_plane::{NAME_RECOVERY_KEY, Remedy};
 
 use crate::finding::{Finding, Findings, Subject};
 use crate::observation::{Observation, is_down};
@@ -23,6 +25,19 @@ section! {
         summary: "The pool has no free {host}, so none that fails can be replaced.",
         action: "Add one to `pool.hosts`.",
     } example { "hosts": [{ "address": "10.0.0.9", "zone": "a", "attested": false, "state": "running" }] }
+    POOL_KEY_UNSET("pool_key_unset", Warning, Ticket("PoolKeyFault", "1h")) {
+        summary: "The pool has no pool key, so a thief of the credentials can take the keys.",
+        action: "Give the hosts one, and set `pool.key_sha256`: see \"The pool key\" in the manual.",
+    } example { "lacks_pool_key": true }
+    HOST_POOL_KEY("host_pool_key", Warning, Ticket("PoolKeyFault", "1h")) {
+        summary: "The host {of an HSM or a spare} has {no pool key, or another one}, so {it does not guard its keys, or cannot join}.",
+        action: "Give it the pool's /etc/casemate/pool.key, and restart it. If the hosts have a new key, correct `pool.key_sha256` instead.",
+        explains: &[&["no_spare_host"]],
+    } example { "hosts": [{ "address": "10.0.0.9", "zone": "a", "attested": false, "state": "unusable", "pool_key_fault": "missing" }] }
+    HOST_NAMES_RETIRED_KEY("host_names_retired_key", Warning, Ticket("PoolKeyFault", "1h")) {
+        summary: "The host {of an HSM or a spare} still accepts a retired recovery key.",
+        action: "Name only the current recovery key in its /etc/casemate/pool/recipients.",
+    } example { "hosts": [{ "address": "10.0.0.9", "zone": "a", "attested": false, "state": "free", "names_retired_key": true }] }
     RULES_UNCONFIRMED("rules_unconfirmed", Critical, Ticket("NetworkFault", "5m")) {
         summary: "{An HSM} does not have its current network settings.",
         action: "Fix the cause. They are sent again until it has them.",
@@ -67,6 +82,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
     if let Some(hosts) = &seen.hosts {
         judge_hosts(seen, hosts, found);
     }
+    judge_pool_key(seen, found);
     if let Some(network) = &seen.network {
         judge_network(network, found);
     }
@@ -107,6 +123,28 @@ fn judge_hosts(seen: &Observation, hosts: &[HostReport], found: &mut Findings) {
                 finding.remedy.extend(addition);
                 offer_release(seen, None, finding);
             }
+        }
+    }
+}
+
+fn judge_pool_key(seen: &Observation, found: &mut Findings) {
+    if seen.lacks_pool_key {
+        found.add(&POOL_KEY_UNSET, &[]);
+    }
+
+    for host in seen.hosts.iter().flatten().filter(|it| it.state != HostState::Drained) {
+        let address = &host.address;
+        if let Some(fault) = host.pool_key_fault {
+            let effect = match (&host.daemon, fault) {
+                (None, _) => "it gets no HSM",
+                (Some(_), PoolKeyFault::Missing) => "a thief of the credentials can take its keys",
+                (Some(_), PoolKeyFault::Other) => "it trusts other hosts than the pool's",
+            };
+            found.add(&HOST_POOL_KEY, &[address, &fault.words(), &effect]);
+        }
+        if host.names_retired_key {
+            let finding = found.add(&HOST_NAMES_RETIRED_KEY, &[address]);
+            finding.advise(format!("To end that, {NAME_RECOVERY_KEY}."));
         }
     }
 }

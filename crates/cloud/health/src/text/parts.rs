@@ -146,6 +146,16 @@ pub(super) fn rows(seen: &Observation) -> Vec<(String, String)> {
             (count > 0 || state == HostState::Free).then(|| format!("{count} {}", state.name()))
         });
         row("pool", counts.collect::<Vec<_>>().join(", "));
+
+        // A silent host has no key to report, and so does not count.
+        let ordinary = || hosts.iter().filter(|it| !it.attested);
+        let enforcing =
+            ordinary().filter(|it| it.pool_key.is_some() && it.pool_key_fault.is_none());
+        let state = match seen.lacks_pool_key {
+            true => "not configured".into(),
+            false => format!("enforced by {} of {} hosts", enforcing.count(), ordinary().count()),
+        };
+        row("pool key", state);
     }
 
     network_rows(seen, &mut row);

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Context as _, Exit, Result};
 use crate::recovery_key::shares::Share;
-use crate::service_user::{with_operators_files, with_roots_files};
+use crate::service_user::{operators_file_exists, with_operators_files, with_roots_files};
 use casemate_control_plane::{
     BackupKeys, Creation, CredentialsFile, HostingConfig, HostingError, KeyForm, quoted,
 };
@@ -333,7 +333,7 @@ impl NewKey {
         recovery_key::kept_files(&self.file, self.form)
             .into_iter()
             .chain(public)
-            .find(|it| it.exists())
+            .find(|it| operators_file_exists(it))
     }
 
     /// Durably writes the key's files under the name `file`. It replaces no existing file.

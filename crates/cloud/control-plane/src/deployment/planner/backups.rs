@@ -29,13 +29,12 @@ pub(super) fn restore(situation: &Situation<'_>) -> Decision {
     restoring
         .filter(|_| situation.record.backup.is_some())
         .and_then(|instance| {
-            let empty = situation.seen.health(instance).filter(|it| it.stage() == Stage::Empty)?;
+            situation.seen.health(instance).filter(|it| it.stage() == Stage::Empty)?;
             if situation.plan.lacks_recovery_key {
                 return Some(Reason::RecoveryInterrupted { outdated: Vec::new() }.into());
             }
 
-            let identity = Box::new(empty.identity.clone()?);
-            let restore = Action::Restore { target: instance.clone(), identity };
+            let restore = Action::Restore { target: instance.clone() };
             Some(Step::new("restore", &instance.name, vec![restore]).continuing_pass().into())
         })
         .unwrap_or(Decision::Idle)

@@ -125,8 +125,20 @@ pub(super) fn admit(situation: &Situation<'_>) -> Decision {
                 it.phase == Phase::Joining && it.member_id.is_some() && view.member(it).is_none();
             let health =
                 situation.seen.health(it).filter(|_| waits && situation.plan.wants(&it.slot))?;
-            let admit =
-                Action::Admit { via: view.from.clone(), hsm: Box::new(health.identity.clone()?) };
+
+            // While the pool key is being replaced, only some members accept the daemon's.
+            let accepts = |member: &Instance| {
+                situation.seen.health(member).is_some_and(|own| {
+                    let has_key = own.pool_key.is_empty() || own.pool_key == health.pool_key;
+                    has_key && own.has_majority && view.member(member).is_some()
+                })
+            };
+            let mut members = std::iter::once(&view.from).chain(&situation.record.instances);
+            let admit = Action::Admit {
+                via: members.find(|it| accepts(it)).unwrap_or(&view.from).clone(),
+                hsm: Box::new(health.identity.clone()?),
+                pool_signature: health.pool_signature.clone(),
+            };
             Some(Step::new("admit", &it.name, vec![admit]))
         })
         .into()

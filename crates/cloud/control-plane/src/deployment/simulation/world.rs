@@ -366,7 +366,7 @@ impl World {
                 hsms.write(&via.name, |it| !std::mem::replace(&mut it.closed, true))
                     .then_some(())?;
             }
-            Action::Admit { via, hsm } => hsms.admit(&via.name, &hsm).then_some(())?,
+            Action::Admit { via, hsm, .. } => hsms.admit(&via.name, &hsm).then_some(())?,
             Action::Remove { via, member, leaving } => {
                 if !hsms.remove(&via.name, &member) {
                     let is_needed =
@@ -380,7 +380,7 @@ impl World {
                 }
             }
             Action::BackUp => self.back_up(pass, front_end)?,
-            Action::Restore { target, .. } => {
+            Action::Restore { target } => {
                 assert!(!pass.plan.lacks_recovery_key, "a front end cannot open this backup");
                 hsms.daemons.get(&target.name).filter(|it| it.running && it.disk.is_none())?;
                 let content: usize = pass.record.backup.as_ref()?.content.parse().unwrap();
