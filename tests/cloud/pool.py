@@ -1,12 +1,22 @@
 """An installation with the pool driver, and hosts on loopback addresses."""
 
+import hashlib
 import json
 import shutil
 import subprocess
 import threading
 
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from installation import Cloud
-from processes import BIN, wait_for
+from processes import BIN, run, wait_for
+
+
+def new_pool_key():
+    """Returns a pool key's file and its fingerprint."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    public = key.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(), hashlib.sha256(public).hexdigest()
 
 
 class Supervisor:
@@ -55,8 +65,19 @@ class Host:
         """Installs the output of `pool host-config`."""
         (self.directory / "hsmd.toml").write_text(text.replace("/var/lib/casemate-standby", str(self.directory / "data")))
 
+    def install_pool_key(self, text):
+        """Takes effect at the next `start`."""
+        (self.directory / "pool").mkdir(exist_ok=True)
+        (self.directory / "pool.key").write_text(text)
+
+    def name_recipients(self, text):
+        (self.directory / "pool/next").write_text(text)
+        (self.directory / "pool/next").rename(self.directory / "pool/recipients")
+
     def start(self):
-        self.supervisor = Supervisor([*self.wrapper, self.program, "--config", self.directory / "hsmd.toml"], self.directory / "log")
+        key = self.directory / "pool.key"
+        options = ["--pool-key", key, "--pool-recipients", self.directory / "pool/recipients"] if key.exists() else []
+        self.supervisor = Supervisor([*self.wrapper, self.program, *options, "--config", self.directory / "hsmd.toml"], self.directory / "log")
 
     def kill(self):
         """Cuts the power."""
@@ -76,7 +97,7 @@ class Pool(Cloud):
     # Whether each new cluster gets a rule that admits every client.
     open_clusters = True
 
-    def __init__(self, hosts, **settings):
+    def __init__(self, hosts, pool_key=True, **settings):
         super().__init__(**settings)
         self.hosts = hosts
         for number, host in enumerate(hosts, 1):
@@ -86,6 +107,9 @@ class Pool(Cloud):
             self.callback(host.kill)
         entries = [{"address": host.address, "zone": host.zone, "attested": host.attested} | ({"machine": host.machine_name} if host.machine_name else {}) for host in hosts]
         self.settings |= {"driver": "pool", "pool": {"hosts": entries}}
+        self.pool_key = None
+        if pool_key:
+            self.pool_key, self.settings["pool"]["key_sha256"] = new_pool_key()
         for front_end in self.front_ends:
             front_end.configure()
 
@@ -105,6 +129,15 @@ class Pool(Cloud):
 
     def configure(self, host):
         host.configure(self.command("pool", "host-config", host.address).stdout)
+        if self.pool_key and not host.attested:
+            host.install_pool_key(self.pool_key)
+
+    def name_recovery_key(self, file):
+        """Does what root does on each host when the recovery key changes."""
+        fingerprint = run(BIN / "casemate-cloud", "pool", "fingerprint", file).stdout
+        for host in self.hosts:
+            if not host.attested:
+                host.name_recipients(fingerprint)
 
     def host(self, address):
         return next(host for host in self.hosts if host.address == address)

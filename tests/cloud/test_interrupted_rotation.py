@@ -20,15 +20,15 @@ pytestmark = pytest.mark.slow
 STAGES = {"announced": "Added new", "moving": "uses the new", "retired": "accepts the old"}
 # Well below the 90 seconds for which a recovery repeats a failing step.
 AT_ONCE_SECONDS = 45
-# The finding of a pool whose service cluster has one HSM.
-ONE_HSM = ["zone_exposed"]
+# The findings of a pool that has no pool key, and whose service cluster has one HSM.
+ONE_HSM = ["zone_exposed", "pool_key_unset"]
 BLOCKED = "Maintenance of service-1 is blocked"
 
 
 @contextlib.contextmanager
 def pool_with_key():
     """Yields the installation, and a function that fails unless its key works."""
-    with directory_store() as backup, Pool([Host(zone) for zone in "abc"], hsms={"grace_seconds": 2}, backup=backup) as cloud:
+    with directory_store() as backup, Pool([Host(zone) for zone in "abc"], pool_key=False, hsms={"grace_seconds": 2}, backup=backup) as cloud:
         kms = cloud.create_account().kms
         blob = encrypt(kms, create(kms))
         wait_until_shipped(cloud)

@@ -443,7 +443,7 @@ def test_a_pool_with_read_only_credentials_names_each_step(tmp_path):
     """As on Kubernetes, the original file and the recovery key stay on a machine that reaches nothing."""
     original, mounted = tmp_path / "original", tmp_path / "mounted"
     mounted.mkdir()
-    with Pool([Host(zone) for zone in "ab"], hsms={"credentials": str(mounted / "credentials.json")}) as cloud:
+    with Pool([Host(zone) for zone in "ab"], pool_key=False, hsms={"credentials": str(mounted / "credentials.json")}) as cloud:
         shutil.copytree(mounted, original)
         (original / "cloud.toml").write_text(toml({"listen": "127.0.0.1:8443", "hsms": {"directory": ".", "network": "127.0.128.0/17"}}))
         kms = cloud.create_account().kms

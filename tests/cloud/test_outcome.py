@@ -102,8 +102,12 @@ def test_a_rotation_says_whether_it_has_begun_and_what_it_needs():
         outcome(rotate(cloud, "--resume"), "refused")
 
         cloud.front_end.start()
-        stopped = outcome(rotate(cloud), "stopped")
         addresses = [host.address for host in cloud.hosts]
+        stopped = outcome(rotate(cloud), "stopped")
+        assert [it["name"] for it in facts(stopped, "leftover")] == addresses and "host_configuration" not in stopped["needs"]
+
+        cloud.name_recovery_key(cloud.directory / "recovery-2.key")
+        stopped = outcome(rotate(cloud, "--resume"), "stopped")
         assert stopped["needs"] == ["host_configuration"] and [it["name"] for it in facts(stopped, "leftover")] == addresses
         assert all(cloud.report()[it]["needs_config"] for it in addresses)
 

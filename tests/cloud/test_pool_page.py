@@ -29,7 +29,7 @@ STAND_INS = {
             echo "$name" >>/etc/enabled
             export CREDENTIALS_DIRECTORY=/run/credentials
             sed -n 's/^LoadCredential=\(.*\):\(.*\)/install -D \2 $CREDENTIALS_DIRECTORY\/\1/p' "$unit" | sh -e
-            start=$(sed -n 's/^Environment=/export /p; s/^ExecStart=\/usr\/bin\//exec /p' "$unit")
+            start=$(sed -z 's/\\\n//g' "$unit" | sed -n 's/^Environment=/export /p; s/^ExecStart=\/usr\/bin\//exec /p')
             while :; do sh -c "echo \$\$ >/run/$name.pid; $start" || :; sleep 0.2; done </dev/null >>"/var/lib/$name.log" 2>&1 &
         done""",
 }
@@ -49,7 +49,7 @@ class Machine:
     def __init__(self, hosts, address):
         self.address, self.directory, self.link = address, hosts / address, f"host{address[-2:]}"
         (self.directory / "lib").mkdir(parents=True)
-        (self.directory / "etc/casemate").mkdir(parents=True)
+        (self.directory / "etc/casemate/pool").mkdir(parents=True)
         (self.directory / "etc/passwd").write_text("casemate-cloud:x:0:0::/:/bin/sh\n")
         (self.directory / "etc/group").write_text("casemate-cloud:x:0:\n")
         self.boot()
@@ -100,6 +100,11 @@ def follow_page(machines, database):
     config = config.replace("hsms = { ", "limits.requests_per_second = 0\nkms.writes_per_second = 0\nhsms = { grace_seconds = 3, ")
     first, front_ends, spare = machines[0], machines[:3], machines[3]
     state = first.directory / "lib/casemate-cloud"
+
+    pool_key = first.run("casemate-cloud pool new-key")
+    for machine in machines:
+        machine.configure("pool.key", pool_key)
+    config = config.replace("FINGERPRINT", first.run("casemate-cloud pool fingerprint /etc/casemate/pool.key").strip())
 
     def configure(text):
         for machine in front_ends:

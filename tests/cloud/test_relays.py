@@ -250,7 +250,9 @@ def a_relay_keeps_customers_apart_and_reports_its_links():
 
 
 def rotate(site):
-    done, named = site.command("rotate", "credentials", check=False, cwd=site.directory), []
+    assert "pool fingerprint" in site.command("rotate", "credentials", check=False, cwd=site.directory).stdout
+    site.name_recovery_key(site.directory / "recovery-2.key")
+    done, named = site.command("rotate", "credentials", "--resume", check=False, cwd=site.directory), []
     while done.returncode != 0:
         wanted = re.findall(r"pool (host|relay)-config ([\d.]+)", done.stdout)
         assert wanted and not set(wanted) & set(named), done.stdout + done.stderr
