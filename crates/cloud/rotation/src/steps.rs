@@ -384,7 +384,6 @@ impl<'a> Steps<'a> {
 
         let own = ["the API's TLS key", "the database's password"].into_iter();
         let own = own.chain(config.backup.as_ref().map(|_| "the backup store's credentials"));
-        let own = own.chain(config.hsms.pool_key_sha256.map(|_| "the pool key"));
         list(&Vec::from_iter(own).join(", "), "replace them if they leaked too");
         if SealReport::read().is_ok_and(|it| it.provider == "passphrase") {
             list("this host's passphrase", "if it leaked too, seal the host with a new one");
@@ -395,6 +394,9 @@ impl<'a> Steps<'a> {
                 "this host's former passphrase",
                 "it opens what this disk held before, until the disk is destroyed",
             );
+        }
+        if config.hsms.pool_key_sha256.is_some() {
+            list("the pool key", "replace it if a host's root or disk has leaked too");
         }
         list(
             "tenants' access keys and sessions",
