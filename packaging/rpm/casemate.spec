@@ -91,6 +91,7 @@ systemd-sysusers casemate.conf
 [ "$1" != 0 ] || %{if_systemd} systemctl disable casemate-standby@.service || :
 
 %files hsmd
+%dir /etc/casemate/pool
 %{units}/casemate-exporter.service
 %{units}/casemate-hsmd.service
 %{units}/casemate-standby.service
