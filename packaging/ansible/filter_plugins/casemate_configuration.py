@@ -19,6 +19,10 @@ def front_ends(machines: list[str], hostvars: Mapping[str, Any]) -> list[str]:
     return [it for it in machines if boolean(hostvars[it].get("casemate_front_end", True))]
 
 
+def hsm_machines(machines: list[str], hostvars: Mapping[str, Any]) -> list[str]:
+    return [it for it in machines if boolean(hostvars[it].get("casemate_hsms", True))]
+
+
 def appliance_network(appliance: Mapping[str, str]) -> str:
     return "[network]\n" + toml({key: value for key, value in appliance.items() if key != "zone"})
 
@@ -53,7 +57,9 @@ def pool(machines: list[str], hostvars: Mapping[str, Any], appliances: list[obje
             if parsed in hosts:
                 raise AnsibleFilterError(f"{machine}: {text} is in the inventory twice")
             hosts[parsed] = {"address": text, "zone": zone, "machine": machine}
-    return [hosts[it] for it in sorted(hosts)]
+
+    with_hosts = hsm_machines(machines, hostvars)
+    return [host for _, host in sorted(hosts.items()) if "machine" not in host or host["machine"] in with_hosts]
 
 
 def relays(machines: list[str], hostvars: Mapping[str, Any]) -> list[dict[str, str]]:
@@ -92,5 +98,5 @@ def toml(table: Mapping[str, Any], prefix: str = "") -> str:
 
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., object]]:
-        functions: list[Callable[..., object]] = [address, front_ends, appliance_network, pool, relays, network, store, store_files, toml]
+        functions: list[Callable[..., object]] = [address, front_ends, hsm_machines, appliance_network, pool, relays, network, store, store_files, toml]
         return {f"casemate_{it.__name__}": it for it in functions}

@@ -25,6 +25,8 @@ CLUSTERS = ("not_restored", "offered", "moved")
 # A note says what the command was doing, or advises a step that the playbook takes, so only the log has notes.
 REPORTED = (*SECRETS, *KEYS, *RECORDS, *STREAMS, *CLUSTERS, "advice")
 
+POOL_KEY = "the pool key"
+
 AGAIN = "Resolve this, and run the playbook again."
 OLDER_RELEASE = (
     "casemate-cloud has rejected its options, and changed nothing. If it has no --json, it is older than this playbook: put this release's "
@@ -113,6 +115,11 @@ def summary(command: Outcome) -> list[str]:
     return lines(command["facts"]) + command["message"]
 
 
+def rotation_summary(rotation: Outcome) -> list[str]:
+    """The command leaves the pool key, but the playbook replaces it."""
+    return lines(it for it in rotation["facts"] if (it["kind"], it.get("name")) != ("not_replaced", POOL_KEY)) + rotation["message"]
+
+
 def stop_report(command: Outcome) -> list[str]:
     return [*summary(command), AGAIN]
 
@@ -193,7 +200,7 @@ def recovery_report(recovery: Outcome, merge: Outcome | None, status: Status) ->
         "keys": lines(keys),
         "limit": ["A write that reached neither a survivor nor the store is lost, and cannot be listed."],
         "old_secrets": lines(facts, SECRETS),
-        "remaining": [*remaining, "Follow `casemate-cloud status`, and move the recovery key offline."],
+        "remaining": [*remaining, "Follow `casemate-cloud status`, and move the recovery key offline. Then run install.yml, which replaces the pool key."],
         "result": [result],
     }
     return {name: section for name, section in sections.items() if section}
@@ -202,5 +209,5 @@ def recovery_report(recovery: Outcome, merge: Outcome | None, status: Status) ->
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., object]]:
         functions: list[Callable[..., object]] = [outcome, has_outcome, has_ended, summary, stop_report, restore_stop_report]
-        functions += [rotation_after, rotation_is_stuck, rotation_stop_report, recovery_has_failed, recovery_report]
+        functions += [rotation_summary, rotation_after, rotation_is_stuck, rotation_stop_report, recovery_has_failed, recovery_report]
         return {f"casemate_{it.__name__}": it for it in functions}

@@ -36,7 +36,7 @@ def virtual_address_faults(name: str, front_ends: list[str], hostvars: Mapping[s
     except ValueError:
         # The machine holds none, or the check of the variables has named the value.
         return []
-    if str(address) in [it["address"] for it in pool]:
+    if str(address) in [it["address"] for it in pool] + [hostvars[it].get("casemate_own_address") for it in front_ends]:
         return ["casemate_virtual_address must be unused, but the inventory also gives it to a machine or an HSM."]
 
     networks = link_networks(hostvars[name]["casemate_platform"], hostvars[name]["casemate_own_address"])
@@ -52,14 +52,20 @@ def host_targets(name: str, front_ends: list[str], pool: list[Mapping[str, Any]]
 
 
 def machine_targets(
-    name: str, addresses: Mapping[str, str], front_ends: list[str], relays: list[Mapping[str, str]], has_patroni: bool, tang_ports: list[int]
+    name: str,
+    addresses: Mapping[str, str],
+    front_ends: list[str],
+    holders: list[str],
+    relays: list[Mapping[str, str]],
+    has_patroni: bool,
+    tang_ports: list[int],
 ) -> dict[str, list[int]]:
-    """The ports that a machine must reach at the others' own `addresses`."""
-    targets = host_targets(name, front_ends, [{"machine": machine, "address": it} for machine, it in addresses.items()])
+    """The ports that a machine must reach at the others' own `addresses`. Only `holders` have a host there."""
+    targets = host_targets(name, front_ends, [{"machine": machine, "address": it} for machine, it in addresses.items() if machine in holders])
     for address in (addresses[it] for it in front_ends if it != name):
         services = [API_PORT, *(DATABASE_PORTS if has_patroni else []), *(RELAY_PORT for it in relays if it["address"] == address)]
-        targets[address] = sorted([*targets[address], *tang_ports, *(services if name in front_ends else [])])
-    return targets
+        targets[address] = sorted([*targets.get(address, []), *tang_ports, *(services if name in front_ends else [])])
+    return {address: ports for address, ports in targets.items() if ports}
 
 
 def reach_faults(unreached: Mapping[str, list[int]], name: str) -> list[str]:

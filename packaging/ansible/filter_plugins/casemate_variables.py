@@ -95,6 +95,7 @@ FORMS = {
     "casemate_fips": optional(BOOLEAN),
     "casemate_front_end": BOOLEAN,
     "casemate_hsm_addresses": list_of(ADDRESS),
+    "casemate_hsms": BOOLEAN,
     "casemate_https_proxy": optional(text("a URL")),
     "casemate_machine": MACHINE,
     "casemate_name": text("a host name without a scheme or a port", r"[\w.*-]+"),

@@ -1,19 +1,23 @@
-"""Returns a machine's credentials in Base64, or replaces them with such `content` or with the file `source`."""
+"""Returns a machine's credentials in Base64 and the fingerprint of their recovery key, or replaces them with such `content` or with the file `source`."""
 
 import base64
+import hashlib
 import json
 from pathlib import Path
 from typing import Any
 
-from ansible.module_utils.casemate_cloud import CREDENTIALS, cloud, credentials, is_sealed
+from ansible.module_utils.casemate_cloud import CREDENTIALS, cloud, credentials, credentials_digest, is_sealed
 from ansible.module_utils.casemate_system import StepError, serve, write
 
 
 def exchange(content: str, source: str, is_fips: bool) -> dict[str, Any]:
-    present, wanted = credentials(), Path(source).read_bytes() if source else base64.b64decode(content)
+    wanted = Path(source).read_bytes() if source else base64.b64decode(content)
     if not wanted:
-        return {"content": base64.b64encode(present).decode()}
-    if wanted == present:
+        present = credentials()
+        recovery_key = bytes.fromhex(json.loads(present)["recovery_key"])
+        return {"content": base64.b64encode(present).decode(), "recovery_key": hashlib.sha256(recovery_key).hexdigest()}
+
+    if hashlib.sha256(wanted).hexdigest() == credentials_digest()["sha256"]:
         return {"changed": False}
     if is_fips and not json.loads(wanted).get("fips_mode"):
         raise StepError("the installation in the store was created without FIPS mode, and that cannot be changed: remove casemate_fips")

@@ -6,6 +6,7 @@ from typing import Any
 from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, own_hosts, redundant, serving
 from ansible.module_utils.casemate_findings import describe
 from ansible.module_utils.casemate_machines import check_peers
+from ansible.module_utils.casemate_pool import restart_faults, watch_faults
 from ansible.module_utils.casemate_system import WAIT_SECONDS, StepError, retry, serve
 
 LOSSES = MERGEABLE | {"restored_with_losses", "merge_conflicts"}
@@ -21,7 +22,8 @@ def settled(since: float) -> dict[str, Any]:
     faults += [f"{it['address']} runs {it['version']}." for it in own_hosts(report) if it["state"] == "running" and it["version"] != state["version"]]
     if state["database_machines"] and not state["standbys"]:
         faults.append("The front end has not examined the standbys yet.")
-    if faults or any(it["severity"] != "warning" for it in report["findings"]):
+    # A repair or a rotation must be able to end while an intruder's change is still reported.
+    if faults or any(it["severity"] != "warning" and it["id"] != "service_cluster_changed" for it in report["findings"]):
         raise StepError(" ".join(faults + [describe(it) for it in report["findings"]]))
     return report
 
@@ -38,6 +40,22 @@ def survivable() -> dict[str, Any]:
     return report
 
 
+def restartable(absent: list[str]) -> dict[str, Any]:
+    """Fails unless every member is back, apart from those on the `absent` hosts."""
+    report = serving()
+    if faults := restart_faults(report["state"], absent):
+        raise StepError(" ".join(faults + [describe(it) for it in report["findings"]]))
+    return report
+
+
+def unchanged() -> dict[str, Any]:
+    """Fails unless the service clusters have only the installation's own changes."""
+    report = serving()
+    if faults := watch_faults(report):
+        raise StepError(" ".join(["The pool gets no pool key yet.", *faults, "Follow `casemate-cloud status`, and run the playbook again."]))
+    return report
+
+
 def compared(since: float) -> dict[str, Any]:
     """Fails until the database has been compared with the store, which precedes its backup, and the keys with the HSMs."""
     report, elapsed = serving(), time.monotonic() - since
@@ -47,9 +65,10 @@ def compared(since: float) -> dict[str, Any]:
     return report
 
 
-def wait(state: str, seconds: int, is_steady: bool) -> dict[str, Any]:
+def wait(state: str, seconds: int, is_steady: bool, absent: list[str]) -> dict[str, Any]:
     start = time.monotonic()
     attempts = {"serving": serving, "redundant": redundant, "survivable": survivable, "settled": lambda: settled(start), "compared": lambda: compared(start)}
+    attempts |= {"restartable": lambda: restartable(absent), "unchanged": unchanged}
     report = retry(attempts[state], STEADY_SECONDS if is_steady or state == "compared" else 0, seconds)
     set_aside = [it for it in report["state"].get("hosts", []) if it.get("set_aside")]
     ids = {it["id"] for it in report["findings"]}
@@ -66,7 +85,8 @@ def wait(state: str, seconds: int, is_steady: bool) -> dict[str, Any]:
 if __name__ == "__main__":
     serve(
         wait,
-        state={"choices": ["serving", "redundant", "survivable", "settled", "compared"], "required": True},
+        state={"choices": ["serving", "redundant", "survivable", "settled", "compared", "restartable", "unchanged"], "required": True},
         seconds={"type": "int", "default": WAIT_SECONDS},
         is_steady={"type": "bool", "default": False},
+        absent={"type": "list", "elements": "str", "default": []},
     )

@@ -1,6 +1,7 @@
 """Starts the pool hosts of a machine, renews those with a former CA or program, or frees those that an older disk has occupied.
 
 For a host whose machine has no front end, `offered` or `examined` runs on a front end, `supplied` on that machine, and `resumed` on the front end.
+`listed` returns the hosts that must restart to get `pool_key`, apart from `addresses`.
 """
 
 import re
@@ -8,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, await_redundancy, cloud, pool, redundant, serving
+from ansible.module_utils.casemate_pool import is_plain_host, restart_order
 from ansible.module_utils.casemate_secrets import write_secret
 from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve
 
@@ -23,8 +25,11 @@ class Host:
         return cloud("pool", "host-config", self.address)
 
     def configure(self, issued: str = "") -> None:
-        own = f'data_directory = "/var/lib/casemate-standby-{self.instance}"'
-        write_secret(self.config, re.sub(r"(?m)^data_directory = .*", own, issued or self.issue()).encode())
+        directory = f"/var/lib/casemate-standby-{self.instance}"
+        config = re.sub(r"(?m)^data_directory = .*", f'data_directory = "{directory}"', issued or self.issue())
+        if not is_plain_host(config, self.address, directory):
+            raise StepError(f"`pool host-config {self.address}` has printed unknown settings. Use the playbook of the installed release.")
+        write_secret(self.config, config.encode())
 
     def start(self) -> bool:
         is_new = not self.config.exists()
@@ -37,10 +42,12 @@ class Host:
         self.configure()
         self.unit.control("restart")
 
-    def check_resumed(self) -> None:
+    def check_resumed(self, pool_key: str = "") -> None:
         report = pool()[self.address]
         if report["state"] in ("stopped", "unusable") and not report.get("set_aside"):
             raise StepError(f"{self.address} is {report['state']} after its restart: {report['fault']}")
+        if pool_key and report["pool_key"] != pool_key:
+            raise StepError(f"{self.address} has not loaded the pool key. Check that no local unit overrides its ExecStart.")
 
     def is_outdated(self, has_daemon: bool) -> bool:
         """A new program restarts only an empty host, because the reconciler upgrades the others."""
@@ -99,13 +106,17 @@ def free(addresses: list[str]) -> list[str]:
     return freed
 
 
-def converge(state: str, addresses: list[str], is_configured: bool, config: str, has_daemon: bool, restarts: bool) -> dict[str, Any]:
+def converge(
+    state: str, addresses: list[str], is_configured: bool, config: str, has_daemon: bool, restarts: bool, pool_key: str, is_migration: bool
+) -> dict[str, Any]:
+    if state == "listed":
+        return {"stale": restart_order(list(retry(pool).values()), pool_key, addresses, is_migration)}
     if state in ("offered", "examined"):
         return Host(addresses[0]).offer(is_configured, retry(pool)[addresses[0]] if state == "examined" else {})
     if state == "supplied":
         return Host(addresses[0]).supply(config, has_daemon, restarts)
     if state == "resumed":
-        retry(Host(addresses[0]).check_resumed)
+        retry(lambda: Host(addresses[0]).check_resumed(pool_key))
         changed = []
     elif state == "started":
         changed = [it for it in addresses if Host(it).start()]
@@ -125,10 +136,12 @@ if __name__ == "__main__":
     flag = {"type": "bool", "default": False}
     serve(
         converge,
-        state={"choices": ["started", "reset", "renewed", "freed", "offered", "examined", "supplied", "resumed"], "required": True},
+        state={"choices": ["started", "reset", "renewed", "freed", "offered", "examined", "supplied", "resumed", "listed"], "required": True},
         addresses={"type": "list", "elements": "str", "required": True},
         is_configured=flag,
         config={"no_log": True, "default": ""},
         has_daemon=flag,
         restarts=flag,
+        pool_key={"default": ""},
+        is_migration=flag,
     )

@@ -1,6 +1,5 @@
 """Reports what a machine already has, and changes nothing."""
 
-import hashlib
 import json
 import socket
 import time
@@ -9,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from ansible.module_utils import casemate_secrets as seal
-from ansible.module_utils.casemate_cloud import CONFIG, SEALING_KEY, credentials
+from ansible.module_utils.casemate_cloud import CONFIG, SEALING_KEY, credentials_digest, pool_key_fingerprint
 from ansible.module_utils.casemate_machines import SETTINGS
 from ansible.module_utils.casemate_system import run, serve
 
@@ -44,14 +43,14 @@ def survey(pool: list[str]) -> dict[str, Any]:
     is_locked = stays_locked()
     rows = map(str.split, run("dpkg-query", "--show", "--showformat=${db:Status-Status} ${Package} ${Version}\n").splitlines())
     config = tomllib.loads(Path(CONFIG).read_text()) if Path(CONFIG).exists() else {}
-    listed = [host["address"] for host in config.get("pool", {}).get("hosts", [])]
-    plaintext = b"" if is_locked else credentials()
+    listed = config.get("pool", {}).get("hosts", [])
+    digest = {"sha256": "", "fips_mode": False} if is_locked else credentials_digest()
     authorities, election = Path("/etc/casemate/ca.crt"), Path("/etc/casemate/election-ca.crt")
     return {
         "host_name": socket.gethostname(),
         "packages": {row[1]: row[2] for row in rows if row[0] == "installed"},
-        "credentials": hashlib.sha256(plaintext).hexdigest() if plaintext else "",
-        "is_fips": bool(plaintext and json.loads(plaintext).get("fips_mode")),
+        "credentials": digest["sha256"],
+        "is_fips": digest["fips_mode"],
         "has_credentials_key": SEALING_KEY.exists(),
         "has_seal": seal.SEAL.exists(),
         "bindings": seal.bindings(),
@@ -60,6 +59,11 @@ def survey(pool: list[str]) -> dict[str, Any]:
         "awaited": "; ".join(f"{name}: {cause}" for name, cause in seal.failures().items()) or "see `systemctl status casemate-unseal`",
         "tang": seal.tang_thumbprint(),
         "hosts": [it.stem.removeprefix("standby-").replace("-", ".") for it in seal.SEAL.parent.glob("standby-*.toml")],
+        "listed_hosts": [it["address"] for it in listed if not it.get("attested")],
+        "pool_key": pool_key_fingerprint(seal.POOL_KEY.read_text()) if seal.POOL_KEY.exists() else "",
+        "named_pool_key": config.get("pool", {}).get("key_sha256", ""),
+        "is_pool_key_exposed": seal.POOL_KEY_EXPOSED.exists(),
+        "recipient": seal.RECIPIENTS.read_text().strip() if seal.RECIPIENTS.exists() else "",
         "authorities": authorities.read_text() if authorities.exists() else "",
         "election_authorities": election.read_text() if election.exists() else "",
         "has_etcd": Path("/var/lib/etcd/casemate/member").exists(),
@@ -67,8 +71,8 @@ def survey(pool: list[str]) -> dict[str, Any]:
         "is_restoring": (STATE / "playbook-restore").exists(),
         "is_recovering": (STATE / "playbook-recovery").exists(),
         "is_rotating": (STATE / "playbook-rotation").exists(),
-        "has_keys": any(it.suffix in (".key", ".signer") or it.is_dir() for it in Path("/run/casemate-recovery").glob("*")),
-        "abandoned": [address for address in listed if pool and address not in pool and answers(address)],
+        "has_keys": any(it.suffix in (".key", ".signer") or it.is_dir() for it in Path("/run/casemate-lent").glob("*")),
+        "abandoned": [it["address"] for it in listed if pool and it["address"] not in pool and answers(it["address"])],
     }
 
 

@@ -16,14 +16,14 @@ def is_in_service(name: str) -> bool:
     return name in ("etcd", "patroni", "keepalived")
 
 
-def converge(name: str, restart_for: list[str], reload_for: list[str], stop_first: list[str]) -> dict[str, Any]:
+def converge(name: str, restart_for: list[str], reload_for: list[str], stop_first: list[str], absent: str) -> dict[str, Any]:
     unit = Unit(name)
     if unit.start():
         return {"changed": True}
     if not is_newer(restart_for, unit.started_at()):
         return {"changed": unit.reload_for(reload_for)}
     if is_in_service(name):
-        await_peers()
+        await_peers(absent)
     try:
         for other in stop_first:
             Unit(other).control("stop")
@@ -36,4 +36,4 @@ def converge(name: str, restart_for: list[str], reload_for: list[str], stop_firs
 
 if __name__ == "__main__":
     names = {"type": "list", "elements": "str", "default": []}
-    serve(converge, name={"required": True}, restart_for=names, reload_for=names, stop_first=names)
+    serve(converge, name={"required": True}, restart_for=names, reload_for=names, stop_first=names, absent={"default": ""})

@@ -1,5 +1,6 @@
 """Asks `casemate-cloud` on a managed machine about the installation."""
 
+import hashlib
 import json
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ CREDENTIALS = Path("/var/lib/casemate-cloud/credentials.json")
 SEALING_KEY = CREDENTIALS.with_suffix(".json.tpm")
 # A front end reports what it last polled, so one good answer may be from before a restart.
 STEADY_SECONDS = 6
+USAGE_EXIT_CODE = 2
 # The findings that call for `restore merge`.
 MERGEABLE = {"database_lost_writes", "cluster_lost_writes", "material_missing"}
 
@@ -26,10 +28,25 @@ def is_sealed() -> bool:
 
 
 def credentials() -> bytes:
-    """The plaintext, which is empty before the installation."""
+    """The plaintext. `--accept` records who has copied it, in place of a finding. The previous release has neither."""
+    if not is_sealed():
+        return CREDENTIALS.read_bytes()
+    return (cloud("installation", "seal", "--export", "--accept", codes=(0, USAGE_EXIT_CODE)) or cloud("installation", "seal", "--export")).encode()
+
+
+def credentials_digest() -> dict[str, Any]:
+    """`sha256`, which is empty before the installation, and `fips_mode`. Only the previous release needs an export for that."""
     if not CREDENTIALS.exists():
-        return b""
-    return cloud("installation", "seal", "--export").encode() if is_sealed() else CREDENTIALS.read_bytes()
+        return {"sha256": "", "fips_mode": False}
+    if is_sealed() and (digest := cloud("installation", "seal", "--digest", codes=(0, USAGE_EXIT_CODE))):
+        return json.loads(digest)
+
+    plaintext = credentials()
+    return {"sha256": hashlib.sha256(plaintext).hexdigest(), "fips_mode": bool(json.loads(plaintext).get("fips_mode"))}
+
+
+def pool_key_fingerprint(key: str) -> str:
+    return run("casemate-cloud", "pool", "fingerprint", "/dev/stdin", stdin=key).strip()
 
 
 def pool() -> dict[str, dict[str, Any]]:

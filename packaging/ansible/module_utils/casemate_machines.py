@@ -71,17 +71,20 @@ def front_end_health(address: str) -> tuple[bool, str]:
         return False, str(error)
 
 
-def check_peers() -> None:
+def check_peers(absent: str = "") -> None:
+    """`absent` is the name of a machine that is known to be lost."""
     own = settings()
+    peers = {address: name for address, name in own["machines"].items() if address != own["address"] and name != absent}
+    skipped = own["machines"].keys() - peers.keys()
     if own["has_patroni"]:
-        check_databases([it for it in database_machines() if it["address"] != own["address"]])
-    for address, name in own["machines"].items():
-        if address != own["address"] and (state := front_end_health(address)[1]) != "ok":
+        check_databases([it for it in database_machines() if it["address"] not in skipped])
+    for address, name in peers.items():
+        if (state := front_end_health(address)[1]) != "ok":
             raise StepError(f"the front end on {name} is unhealthy: {state}")
 
 
-def await_peers() -> None:
+def await_peers(absent: str = "") -> None:
     try:
-        retry(check_peers, seconds=PEER_SECONDS)
+        retry(lambda: check_peers(absent), seconds=PEER_SECONDS)
     except StepError as error:
         raise StepError(f"nothing restarts here while another machine is unhealthy: {error}") from None

@@ -11,6 +11,10 @@ SEAL = Path("/etc/casemate/seal.json")
 MEMORY = Path("/run/casemate-secrets")
 KEYS = MEMORY / ".keys"
 TANG_KEYS = Path("/var/lib/tang")
+POOL_KEY = Path("/etc/casemate/pool.key")
+RECIPIENTS = Path("/etc/casemate/pool/recipients")
+# The playbook's own record that it has yet to replace the pool key.
+POOL_KEY_EXPOSED = Path("/etc/casemate/pool-key-exposed")
 
 
 def seal(*options: str, stdin: str = "") -> None:

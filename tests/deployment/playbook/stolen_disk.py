@@ -39,7 +39,7 @@ def collect(*files):
     if not files and (key := Path("/run/casemate-secrets/.keys")).exists():
         found["machine-key"] = raw(key.read_bytes())
     if not files and Path("/var/lib/casemate-cloud/credentials.json").exists():
-        text = subprocess.run(["casemate-cloud", "installation", "seal", "--export"], capture_output=True, text=True, check=True).stdout
+        text = subprocess.run(["casemate-cloud", "installation", "seal", "--export", "--accept"], capture_output=True, text=True, check=True).stdout
         found["credentials.json"] = [*pieces(text), *(json.loads(text)[it].encode() for it in ("service_secret", "service_admin_password"))]
     for name, secrets in found.items():
         for secret in secrets:

@@ -130,6 +130,11 @@ def test_a_rotation_that_has_ended_is_not_repeated(result):
     assert state["has_ended"] and not outcomes.rotation_is_stuck(state, False)
 
 
+def test_a_rotations_report_does_not_list_the_pool_key_that_the_playbook_replaces():
+    kept = [{"kind": "not_replaced", "name": it, "text": f"not replaced: {it}"} for it in (outcomes.POOL_KEY, "access keys")]
+    assert outcomes.rotation_summary(read("complete", *kept, message="done")) == ["not replaced: access keys", "done"]
+
+
 def test_a_stopped_rotation_names_what_is_left_and_the_playbooks_remedies():
     left, appliance, remedy = outcomes.rotation_stop_report(read("stopped", NOTE, LEFTOVER, needs=["host_configuration"]))
     assert left == LEFTOVER["text"] and "appliance" in appliance and "casemate_rotation_ignore" in remedy

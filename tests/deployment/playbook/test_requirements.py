@@ -71,16 +71,16 @@ def test_the_front_ends_must_agree_on_the_virtual_address():
 def test_a_front_end_probes_the_ports_that_the_manual_names():
     sentence = re.search(r"The playbook sets up no firewall\..*?VRRP", (ROOT / "docs/operate/ansible.md").read_text())[0]
     named = {port for first, last in re.findall(r"(\d{4})(?: to (\d{4}))?", sentence) for port in range(int(first), int(last or first) + 1)}
-    assert machine_targets("a", ROUTED, FRONT_ENDS, [{"address": ROUTED["b"]}], True, [7500])[ROUTED["b"]] == sorted(named)
+    assert machine_targets("a", ROUTED, FRONT_ENDS, list(ROUTED), [{"address": ROUTED["b"]}], True, [7500])[ROUTED["b"]] == sorted(named)
 
 
 def test_no_port_of_a_service_that_is_not_installed_is_probed():
     ports = [2223, 2224, 2225]
-    assert machine_targets("a", ROUTED, FRONT_ENDS, [], False, []) == {ROUTED["b"]: [*ports, 8443], ROUTED["c"]: [*ports, 8443], ROUTED["hsm"]: ports}
+    assert machine_targets("a", ROUTED, FRONT_ENDS, ["b", "hsm"], [], False, []) == {ROUTED["b"]: [*ports, 8443], ROUTED["c"]: [8443], ROUTED["hsm"]: ports}
 
 
 def test_a_machine_for_hsms_alone_needs_only_its_peers_and_tang():
-    assert machine_targets("hsm", ROUTED, FRONT_ENDS, [{"address": ROUTED["b"]}], True, [7500]) == {ROUTED[it]: [2224, 7500] for it in FRONT_ENDS}
+    assert machine_targets("hsm", ROUTED, FRONT_ENDS, list(ROUTED), [{"address": ROUTED["b"]}], True, [7500]) == {ROUTED[it]: [2224, 7500] for it in FRONT_ENDS}
 
 
 def test_neither_a_machines_own_hosts_nor_appliances_are_probed():

@@ -209,7 +209,7 @@ def test_the_playbooks_installations_share_one_build_and_resume_separately(check
         ran = checkout.run("playbook", code, FAILS=fails, CARGO_TARGET_DIR=str(checkout.path / "target"))
         return [it.removeprefix("deployment/").removeprefix("playbook/") for it in ran if it.startswith("deployment/")]
 
-    assert run(1, "run") == ["checks", "packages/run dist"] and checkout.printed.count("did not run") == 9
+    assert run(1, "run") == ["checks", "packages/run dist"] and checkout.printed.count("did not run") == 10
 
     built, *installed = run(1, "next-debian")
     assert built == "packages/run dist" and sorted(installed) == sorted(["previous unsealed", *scripts])

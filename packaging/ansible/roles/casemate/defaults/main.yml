@@ -10,6 +10,7 @@ casemate_virtual_router_id: 71
 casemate_balancers: []
 casemate_relay: false
 casemate_front_end: true
+casemate_hsms: true
 casemate_appliances: []
 casemate_seal: ""
 casemate_recovery_key: {}

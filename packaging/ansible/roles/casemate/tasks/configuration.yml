@@ -30,6 +30,7 @@
 - name: Write cloud.toml
   casemate_config:
     content: "{{ lookup('template', 'cloud.toml.j2') }}"
+    pool_key: "{{ casemate_fingerprint if casemate_key_plan.is_named else '' }}"
 
 - name: Configure keepalived
   casemate_files:

@@ -4,6 +4,19 @@
   no_log: true
   when: casemate_is_first
 
+# Only these runs bring a recovery key. In any other, the operator's directory may have an outdated one.
+- name: Name the operator's recovery key on the hosts' machines
+  casemate_pool_key:
+    state: kept
+    recipient: >-
+      {{ casemate_original.recovery_key | casemate_recipient(casemate_keys, casemate_key_form.recipient | default(''), casemate_restore | bool) }}
+  delegate_to: "{{ item }}"
+  loop: "{{ casemate_holders }}"
+  register: casemate_named_recipient
+  when:
+    - casemate_is_first
+    - not casemate_found.credentials or casemate_found.is_restoring or casemate_credentials_from != '' or casemate_rotation.has_begun | default(false)
+
 - name: Give the credentials to the other machines
   casemate_credentials:
     content: "{{ hostvars[casemate_first].casemate_original.content }}"

@@ -33,15 +33,15 @@
 - name: Start the pool's hosts
   casemate_hosts:
     state: started
-    addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
+    addresses: "{{ casemate_own_hosts }}"
 
-- name: Give the hosts of a rebuilt machine the current installation CA
+- name: Give the hosts of a rebuilt machine the current installation CA and pool key
   casemate_hosts:
     state: reset
-    addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
-  when: inventory_hostname == casemate_rebuilt and casemate_distributed is changed
+    addresses: "{{ casemate_own_hosts }}"
+  when: inventory_hostname == casemate_rebuilt and (casemate_distributed is changed or inventory_hostname in casemate_key_plan.takers)
 
-# In a new installation they start later, so that KMS takes none of them.
+# In a new installation they start later, so that KMS takes none of them, unless the front ends' machines have too few hosts.
 - name: Start the hosts of the machines that run only HSMs
   ansible.builtin.include_tasks: distant_host.yml
   vars:
@@ -49,7 +49,7 @@
   loop: "{{ casemate_distant_hosts }}"
   loop_control:
     loop_var: casemate_host
-  when: casemate_is_first and (casemate_found.credentials != '' or casemate_restore | bool)
+  when: casemate_is_first and (casemate_found.credentials != '' or casemate_restore | bool or casemate_holders | intersect(casemate_front_ends) | length < 3)
 
 - name: Restore the installation
   ansible.builtin.include_tasks: restore.yml

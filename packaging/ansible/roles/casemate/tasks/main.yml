@@ -47,6 +47,9 @@
 - name: Seal the machines before a secret reaches them
   ansible.builtin.import_tasks: seal.yml
 
+- name: Supply the pool key before a host starts
+  ansible.builtin.import_tasks: pool_key.yml
+
 - name: Keep the machine's addresses
   ansible.builtin.import_tasks: addresses.yml
 

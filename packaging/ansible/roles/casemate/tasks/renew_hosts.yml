@@ -20,7 +20,7 @@
 - name: Restart the pool's hosts that have a former CA or program, one at a time
   casemate_hosts:
     state: renewed
-    addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
+    addresses: "{{ casemate_own_hosts }}"
   throttle: 1
   register: casemate_renewed
   when: casemate_is_front_end

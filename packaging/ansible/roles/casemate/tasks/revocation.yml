@@ -25,6 +25,13 @@
 - name: Replace the keys of Tang and of the machines
   ansible.builtin.import_tasks: seal.yml
 
+- name: Record that the lost machine had the pool key
+  ansible.builtin.import_tasks: pool_key.yml
+
+- name: Replace the pool key
+  ansible.builtin.include_tasks: pool_key_change.yml
+  when: casemate_is_first and casemate_changes_pool_key
+
 - name: Report
   ansible.builtin.debug:
     msg:

@@ -19,6 +19,9 @@
 - name: Rotate
   ansible.builtin.include_tasks: rotation_round.yml
 
+- name: Record that the pool key may have leaked too
+  ansible.builtin.import_tasks: pool_key.yml
+
 - name: Record that the rotation has ended
   ansible.builtin.file:
     path: "{{ casemate_state }}/playbook-rotation"
@@ -27,7 +30,7 @@
 
 - name: Note what was not replaced
   ansible.builtin.set_fact:
-    casemate_summary: "{{ casemate_outcome | casemate_summary }}"
+    casemate_summary: "{{ casemate_outcome | casemate_rotation_summary }}"
   when: casemate_is_first
 
 - name: Verify the installation

@@ -28,7 +28,7 @@
     casemate_steps: >-
       {{ casemate_front_ends | map('extract', hostvars, 'casemate_distributed') | list
          + casemate_front_ends | map('extract', hostvars, 'casemate_renewed') | list
-         + casemate_front_ends | map('extract', hostvars, 'casemate_relayed') | list }}
+         + casemate_front_ends | map('extract', hostvars, 'casemate_relayed') | list + [casemate_named_recipient] }}
   when: casemate_is_first
 
 # install.yml, which may be the remedy, refuses to run during a rotation.

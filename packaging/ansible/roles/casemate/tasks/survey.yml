@@ -19,8 +19,11 @@
       - casemate_credentials_from in [''] + casemate_front_end_names
       - casemate_wal_keep_mb | string is match('[0-9]+$') and casemate_wal_keep_mb | int >= 128
       - casemate_front_end | bool or not casemate_relay | bool
+      - groups.casemate | casemate_hsm_machines(hostvars) | length >= 3
+      - casemate_hsms | bool or casemate_front_end | bool and casemate_hsm_addresses | length == 0
     fail_msg: >-
-      The group casemate needs three to nine machines with a front end, a name and both stores. A relay needs a front end.
+      The group casemate needs three to nine machines with a front end, at least three with HSMs, a name and both stores. A relay needs a front end.
+      A machine without HSMs needs a front end, and has no casemate_hsm_addresses.
       --limit and --check are not supported.
     quiet: true
 
@@ -29,6 +32,8 @@
     casemate_pool: "{{ groups.casemate | casemate_pool(hostvars, casemate_appliances) }}"
     casemate_present: "{{ groups.casemate | reject('eq', casemate_revoked) | list }}"
     casemate_front_ends: "{{ casemate_front_end_names }}"
+    # A machine can return facts that override its variables, so only the first survey says who may have the pool key.
+    casemate_holders: "{{ casemate_holders | default(groups.casemate | casemate_hsm_machines(hostvars)) }}"
     casemate_is_front_end: "{{ casemate_front_end | bool }}"
     casemate_addresses: "{{ casemate_front_end_names | map('extract', hostvars) | map('casemate_address') | sort }}"
     casemate_own_address: "{{ hostvars[inventory_hostname] | casemate_address }}"

@@ -12,12 +12,16 @@
 - name: Free the hosts whose daemons an older disk has brought back
   casemate_hosts:
     state: freed
-    addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
+    addresses: "{{ casemate_own_hosts }}"
   delegate_to: "{{ casemate_nearest }}"
   when: inventory_hostname == casemate_rebuilt
 
 - name: Renew the pool's hosts
   ansible.builtin.import_tasks: renew_hosts.yml
+
+- name: Give the pool its first key, or a new one if a machine was lost
+  ansible.builtin.include_tasks: pool_key_change.yml
+  when: casemate_is_first and casemate_changes_pool_key
 
 - name: Check the clients' address
   when: casemate_virtual_address != '' and casemate_is_front_end
@@ -58,6 +62,7 @@
           {{ ['The cloud serves at https://' ~ casemate_name ~ ':8443.']
              + ([] if casemate_api_identity else ['Clients must trust ' ~ casemate_secrets ~ '/ca.crt.'])
              + casemate_summary
+             + (['The hosts have a new pool key.'] if casemate_needs_pool_key else [])
              + casemate_keys | map('regex_replace', '^(.+)$', 'Move \1 offline.') | list
              + casemate_signers | map('regex_replace', '^(.+)$', 'Keep \1 with the recovery key.') | list
              + (['The front ends now run this release. Run the playbook again to seal the machines.'] if casemate_deferred else [])

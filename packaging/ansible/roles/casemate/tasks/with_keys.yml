@@ -5,7 +5,8 @@
       ansible.builtin.file:
         path: "{{ casemate_lent }}"
         state: directory
-        owner: casemate-cloud
+        owner: root
+        group: root
         mode: "0700"
 
     - name: Lend the recovery keys

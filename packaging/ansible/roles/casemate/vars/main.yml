@@ -3,12 +3,21 @@ ansible_pipelining: true
 
 casemate_front_end_names: "{{ groups.casemate | casemate_front_ends(hostvars) }}"
 casemate_distant_hosts: "{{ casemate_pool | selectattr('machine', 'defined') | rejectattr('machine', 'in', casemate_front_ends) | list }}"
+casemate_own_hosts: "{{ [casemate_own_address] + casemate_hsm_addresses if inventory_hostname in casemate_holders else [] }}"
+casemate_absent_hosts: >-
+  {{ casemate_pool | selectattr('machine', 'defined') | selectattr('machine', 'eq', casemate_revoked) | map(attribute='address') | list }}
+casemate_present_holders: "{{ casemate_holders | reject('eq', casemate_revoked) | list }}"
+casemate_has_rotated: "{{ casemate_rotation.has_ended | default(false) }}"
+# Only install.yml gives a pool its first key.
+casemate_is_migration: "{{ not casemate_key_plan.is_named and casemate_revoked == '' and not casemate_has_rotated }}"
+casemate_needs_pool_key: "{{ (casemate_key_plan.is_exposed or casemate_has_rotated) if casemate_key_plan.source else casemate_is_migration }}"
+casemate_changes_pool_key: "{{ casemate_key_plan.source != '' or casemate_is_migration }}"
 casemate_bindings: "{{ casemate_choices[inventory_hostname] }}"
 casemate_tang_port: 7500
 casemate_serves_tang: "{{ casemate_is_front_end and (['peers'] in casemate_choices.values() or casemate_all | map(attribute='tang') is any) }}"
 casemate_state: /var/lib/casemate-cloud
-# In memory. Recovery keys are here only while a command needs them.
-casemate_lent: /run/casemate-recovery
+# In memory. Recovery keys are here only while a command needs them. It has always been root's, so the service cannot have put a key there.
+casemate_lent: /run/casemate-lent
 casemate_keys: "{{ query('fileglob', casemate_secrets ~ '/recovery*.key') if casemate_secrets is directory else [] }}"
 casemate_signers: "{{ query('fileglob', casemate_secrets ~ '/recovery*.signer') if casemate_secrets is directory else [] }}"
 casemate_key_options: >-

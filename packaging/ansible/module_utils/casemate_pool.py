@@ -1,0 +1,58 @@
+"""The rules for a pool's hosts and for a change of their pool key. It imports nothing from Ansible, so that its tests need none."""
+
+import re
+import tomllib
+from typing import Any
+
+POOL_KEY_SETTING = "pool.key_sha256"
+IDENTITY = ("ca", "certificate", "key")
+WATCH_FINDINGS = ("service_cluster_changed", "service_cluster_unchecked")
+
+
+def with_pool_key(config: str, fingerprint: str) -> str:
+    """The playbook's `cloud.toml` has no table headers, so a setting can be its last line."""
+    rest = re.sub(rf"(?m)^{re.escape(POOL_KEY_SETTING)} = .*\n?", "", config)
+    return f'{rest.rstrip()}\n{POOL_KEY_SETTING} = "{fingerprint}"\n' if fingerprint else rest
+
+
+def is_plain_host(config: str, address: str, directory: str) -> bool:
+    """Whether a front end has chosen nothing but the host's identity. Any other setting would reach a daemon that has the pool key."""
+    try:
+        found = tomllib.loads(config)
+        identity = {it: found["provider"][it] for it in IDENTITY}
+    except (ValueError, KeyError, TypeError):
+        return False
+
+    ports = {"listen": f"{address}:2223", "peer_listen": f"{address}:2224", "provider": {"listen": f"{address}:2225", **identity}}
+    return found == {"data_directory": directory, "standby": {}, **ports}
+
+
+def restart_order(hosts: list[dict[str, Any]], fingerprint: str, absent: list[str], is_migration: bool) -> list[dict[str, Any]]:
+    """The hosts that do not run with this key, in an order in which a cluster can repair itself for as long as possible.
+
+    A member that gets its first key admits only hosts that have the key, so the free hosts come first.
+    A member with the former key admits only hosts with that one, so in a replacement the free hosts come last.
+    """
+    stale = [it for it in hosts if not it["attested"] and it["address"] not in absent and (it["pool_key"] or "") != fingerprint]
+    return [{"address": it["address"], "has_daemon": bool(it["daemon"])} for it in sorted(stale, key=lambda it: bool(it["daemon"]) == is_migration)]
+
+
+def restart_faults(state: dict[str, Any], absent: list[str]) -> list[str]:
+    """Why no further member may restart. Unlike full redundancy, this can hold while a machine is lost, or while a repair waits for the new key."""
+    hosts = [it for it in state.get("hosts", []) if not it["attested"] and it["address"] not in absent]
+    faults = [f"{it['address']} does not answer." for it in hosts if it["version"] is None]
+    faults += [f"{it['address']} is stopped." for it in hosts if it["state"] == "stopped" and not it.get("set_aside")]
+
+    for name, cluster in state["service_clusters"].items():
+        voters = (cluster["members"] or {}).get("voters", [])
+        if not voters or not all(it["is_healthy"] or it["address"] in absent for it in voters):
+            faults.append(f"{name} lacks healthy HSMs.")
+    if state["hsms"].get("DEGRADED", 0) > len(absent):
+        faults.append("A tenant's HSM is degraded.")
+    return faults
+
+
+def watch_faults(report: dict[str, Any]) -> list[str]:
+    """A pool key keeps out only later intruders, so nobody may have got in before."""
+    unchecked = [f"{name} has not been checked for changes." for name, it in report["state"]["service_clusters"].items() if not it.get("watch")]
+    return unchecked + [it["summary"] for it in report["findings"] if it["id"] in WATCH_FINDINGS]
