@@ -7,7 +7,7 @@
         state: directory
         owner: root
         group: root
-        mode: "0700"
+        mode: "0711"
 
     - name: Lend the recovery keys
       casemate_files:
