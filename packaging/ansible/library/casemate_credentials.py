@@ -10,13 +10,21 @@ from ansible.module_utils.casemate_cloud import CREDENTIALS, cloud, credentials,
 from ansible.module_utils.casemate_system import StepError, serve, write
 
 
+def recovery_key(content: bytes) -> bytes:
+    """Fails for anything but credentials. The service can replace their file with a link to a secret of root's, such as the pool key."""
+    try:
+        return bytes.fromhex(json.loads(content)["recovery_key"])
+    except (ValueError, KeyError, TypeError):
+        raise StepError("the credentials' file has no credentials") from None
+
+
 def exchange(content: str, source: str, is_fips: bool) -> dict[str, Any]:
     wanted = Path(source).read_bytes() if source else base64.b64decode(content)
     if not wanted:
         present = credentials()
-        recovery_key = bytes.fromhex(json.loads(present)["recovery_key"])
-        return {"content": base64.b64encode(present).decode(), "recovery_key": hashlib.sha256(recovery_key).hexdigest()}
+        return {"content": base64.b64encode(present).decode(), "recovery_key": hashlib.sha256(recovery_key(present)).hexdigest()}
 
+    recovery_key(wanted)
     if hashlib.sha256(wanted).hexdigest() == credentials_digest()["sha256"]:
         return {"changed": False}
     if is_fips and not json.loads(wanted).get("fips_mode"):

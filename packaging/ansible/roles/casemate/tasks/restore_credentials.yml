@@ -1,9 +1,9 @@
 # The pool's hosts need the credentials before the restore can place HSMs on them.
 - name: Record that a restore has begun
-  ansible.builtin.file:
-    path: "{{ casemate_state }}/playbook-restore"
-    state: touch
-    mode: "0644"
+  casemate_files:
+    files:
+      - path: "{{ casemate_state }}/playbook-restore"
+        content: ""
 
 - name: Take the credentials from the store
   block:

@@ -10,10 +10,10 @@
     quiet: true
 
 - name: Record which machine has the newest credentials
-  ansible.builtin.file:
-    path: "{{ casemate_state }}/playbook-rotation"
-    state: touch
-    mode: "0644"
+  casemate_files:
+    files:
+      - path: "{{ casemate_state }}/playbook-rotation"
+        content: ""
   when: casemate_is_first
 
 - name: Rotate
