@@ -326,6 +326,7 @@ def lose_everything(it: Occasion, at: float | None = None) -> str:
         with bed.hosts_down(range(len(bed.cloud.hosts)), lose_disks=True):
             bed.database.lose()
             bed.lose_front_end_disks()
+            bed.cloud.name_recovery_key(bed.recovery_keys[0])
         # A rotation that `status` has not confirmed yet may be lost with the rest.
         bed.newest_key_is_in_use = bed.needed_keys == 1
         return restore(bed, at)
@@ -343,6 +344,7 @@ def restore(bed: Testbed, at: float | None) -> str:
     for attempt in range(1, RESTORE_ATTEMPTS + 1):
         done = bed.command("restore", "all", *options, *(word for key in keys for word in ("--recovery-key", key)), at=at)
         if "The installation is restored" in done.output:
+            bed.name_current_recovery_key()
             return " ".join([*options, f"attempt {attempt}, exit code {done.code}"])
         if outdated := rotation.outdated_hosts(done.output):
             rotation.configure_hosts(bed, outdated)
@@ -352,6 +354,7 @@ def restore(bed: Testbed, at: float | None) -> str:
             # The rotation that wrote the newest key was lost with the rest.
             bed.recovery_keys, keys = bed.recovery_keys[1:], keys[1:]
             bed.needed_keys -= 1
+            bed.cloud.name_recovery_key(bed.recovery_keys[0])
         elif "--recovery-key" in done.output and keys != bed.recovery_keys:
             bed.recorder.add(Problem(done.time, "recovery key", f"the newest backup needs a retired key: {done.output.splitlines()[-1]}"))
             keys = bed.recovery_keys

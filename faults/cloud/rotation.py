@@ -32,10 +32,13 @@ def note_written_keys(bed: Testbed, output: str) -> None:
 
 
 def rotate(bed: Testbed, *options: object, remedy: bool = False, kill_after: float | None = None) -> Command:
-    """Gives a new configuration to the hosts that the command names, and then resumes it once."""
+    """Resumes the command once after the hosts have named the new recovery key, and once after they have a new configuration."""
     with bed.operator:
         done = bed.command("rotate", "credentials", "--timeout", TIMEOUT_SECONDS, *options, remedy=remedy, kill_after=kill_after)
         note_written_keys(bed, done.output)
+        if "does not name the new recovery key" in done.output:
+            bed.name_current_recovery_key()
+            done = bed.command("rotate", "credentials", "--timeout", TIMEOUT_SECONDS, "--resume", remedy=remedy)
 
         outdated = outdated_hosts(done.output)
         configure_hosts(bed, outdated)

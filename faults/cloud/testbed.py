@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import datetime
+import hashlib
 import json
 import re
 import shutil
@@ -20,7 +21,7 @@ from history import METADATA, Command, Daemon, DiskLost, HostDown, HostUp, Merge
 from linked_pool import LinkedPool
 from log_pipe import LogPipe
 from pool import Host
-from processes import loopback_network
+from processes import BIN, loopback_network, run
 from recorded_store import RecordedStore
 from replicated_database import ROLES, ReplicatedDatabase, url_of
 from shared_disk import SharedDisk
@@ -195,6 +196,15 @@ class Testbed(contextlib.ExitStack):
             self.recovery_keys.insert(0, key)
             self.needed_keys += 1
             self.newest_key_is_in_use = True
+            self.cloud.name_recovery_key(key)
+
+    def name_current_recovery_key(self) -> None:
+        """Has the hosts name the operator's key that the credentials have. A restore can go back to an earlier one."""
+        public_key = json.loads((self.cloud.directory / "credentials.json").read_text())["recovery_key"]
+        current = hashlib.sha256(bytes.fromhex(public_key)).hexdigest()
+        for key in self.recovery_keys:
+            if run(BIN / "casemate-cloud", "pool", "fingerprint", key).stdout.strip() == current:
+                self.cloud.name_recovery_key(key)
 
     def restart_front_ends(self) -> None:
         for index in range(len(self.cloud.front_ends)):
@@ -203,7 +213,7 @@ class Testbed(contextlib.ExitStack):
 
     def list_hosts(self) -> None:
         """Writes `pool.hosts`, which front ends read when they start."""
-        self.cloud.settings["pool"] = {"hosts": [{"address": host.address, "zone": host.zone} for host in self.cloud.hosts]}
+        self.cloud.settings["pool"] |= {"hosts": [{"address": host.address, "zone": host.zone} for host in self.cloud.hosts]}
         for front_end in self.cloud.front_ends:
             front_end.configure()
 
@@ -220,6 +230,7 @@ class Testbed(contextlib.ExitStack):
             self.cloud.callback(host.kill)
             self.list_hosts()
             self.cloud.configure(host)
+            self.name_current_recovery_key()
             host.start()
             self.restart_front_ends()
 
