@@ -15,7 +15,7 @@ casemate_changes_pool_key: "{{ casemate_key_plan.source != '' or casemate_is_mig
 casemate_bindings: "{{ casemate_choices[inventory_hostname] }}"
 casemate_tang_port: 7500
 casemate_serves_tang: "{{ casemate_is_front_end and (['peers'] in casemate_choices.values() or casemate_all | map(attribute='tang') is any) }}"
-# The service can put links here, for example to the pool key. So write with casemate_files, which follows none.
+# The service can put links here, for example to the pool key. So no task may follow one, as `state: touch` does.
 casemate_state: /var/lib/casemate-cloud
 # In memory. Recovery keys are here only while a command needs them. It has always been root's, so the service cannot have put a key there.
 casemate_lent: /run/casemate-lent
