@@ -16,7 +16,7 @@ from daemons import instance, running
 from disasters import stop
 from installation import Cloud, toml
 from kms_keys import assert_decrypts, create, encrypt
-from processes import BIN, loopback_network, run
+from processes import BIN, loopback_network, run, wait_for
 from remedies import finding, paste, wait_for_finding
 from snapshots import empty
 
@@ -140,7 +140,7 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
         # The recovery key stays in `cloud.directory`, which only root can enter.
         state, programs = host / "state", host / "bin"
         programs.mkdir()
-        for name in "casemate-cloud", "casemate-hsmd":
+        for name in "casemate-cloud", "casemate-hsmd", "casemate":
             shutil.copy(BIN / name, programs)
         cloud.settings["hsms"]["directory"], cloud.ca = str(state), state / "api-ca.crt"
         front_end.configure()
@@ -207,6 +207,14 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
         assert_only_root_reads(public / "next.key")
         shutil.move(public / "next.key", cloud.recovery_key)
         wait_until_shipped(cloud)
+
+        # `casemate` writes where only root can, and the service reads what root has recorded.
+        done = as_root("casemate-cloud cluster admin service-1 -- audit export exported.jsonl")
+        assert done.returncode == 0 and (cloud.directory / "exported.jsonl").stat().st_uid == 0, done.stderr
+        assert as_root("umask 077; casemate-cloud installation seal --export >/dev/null").returncode == 0
+        wait_for(lambda: "The credentials were exported" in as_root("casemate-cloud status").stdout)
+        assert as_root("casemate-cloud installation accept-risk $(ls /etc/casemate/risks)").returncode == 0
+        assert_the_service_owns_everything()
 
         kill_everything(installed)
         shutil.rmtree(state)

@@ -93,6 +93,7 @@ def test_roots_login_is_named_with_its_ssh_source_which_no_tenant_sees(sqlite_cl
     assert tenants["sourceIPAddress"] is None and "userName" not in tenants["userIdentity"]
 
 
+@pytest.mark.slow
 def test_one_command_finds_a_call_by_its_request_and_a_colleagues_acts_by_their_name(sqlite_cloud):
     cloud, account = sqlite_cloud, sqlite_cloud.create_account()
     missing = failure(account.client("kms", region="eu-west-1").describe_key, KeyId="alias/missing")
@@ -209,3 +210,4 @@ def test_an_operators_friendly_departure_stops_no_tenant():
 
         assert rotation.returncode == 0
         assert_decrypts(kms, blob)
+        assert "control-plane" in admin(host, "user list").stdout
