@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use casemate_client::Client;
 use casemate_protocol::Role;
-use casemate_protocol::messages::{Ask, ChangePassword, Empty};
+use casemate_protocol::messages::{Answer, Ask, AuditOperation, ChangePassword, Empty};
 use casemate_tests::{ADMIN_PASSWORD, Build, Shim, USER_PASSWORD};
 
 use crate::faults::daemon::Fixture;
@@ -27,6 +27,20 @@ fn assert_certificate_not_yet_valid(fixture: &Fixture) {
     let client = fixture.cluster.client().unwrap();
     let error = client.call(Ask::Ping(Empty {})).map(drop).unwrap_err().to_string();
     assert!(error.contains("its certificate is not valid before"), "{error}");
+}
+
+/// Counts the entries of the login log in which the crypto user's password was accepted.
+fn logins_by_password(fixture: &Fixture) -> usize {
+    let admin = fixture.cluster.client().unwrap();
+    admin.log_in("admin", ADMIN_PASSWORD, Some(Role::Admin)).unwrap();
+    let Answer::AuditLog(page) = admin.call(Ask::ReadLoginLog(0)).unwrap() else {
+        panic!("no login log")
+    };
+    let accepted = AuditOperation::AcceptPassword.number();
+    page.entries
+        .iter()
+        .filter(|it| it.operation == accepted && it.target.ends_with(":app"))
+        .count()
 }
 
 #[test]
@@ -103,15 +117,17 @@ fn ticket_that_expired_while_idle_is_replaced_by_a_new_login() {
     without_password.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
     keys::sign(&without_password, pair).unwrap();
 
-    // After eight idle hours, eight calls arrive at once. They race to log in, so this is repeated.
+    // After eight idle hours, many calls arrive at once. They race to log in, so this is repeated.
+    let before = logins_by_password(&fixture);
     for period in 1..=20 {
         shim.move_clock(period * 8 * HOUR).unwrap();
         std::thread::scope(|scope| {
-            for _ in 0..8 {
+            for _ in 0..32 {
                 scope.spawn(|| keys::sign(&long_lived, pair).unwrap());
             }
         });
     }
+    assert_eq!(logins_by_password(&fixture) - before, 20, "the calls share one login");
     let error = keys::sign(&without_password, pair).unwrap_err().to_string();
     assert!(error.contains("log in"), "{error}");
 

@@ -209,9 +209,14 @@ impl Client {
 
     /// Closes all connections. New ones are opened on demand.
     pub(crate) fn drop_links(&self) {
+        self.drop_links_opened_by(Instant::now());
+    }
+
+    /// Closes the connections that were opened at `time` or earlier.
+    pub(crate) fn drop_links_opened_by(&self, time: Instant) {
         let now = Instant::now();
         for (hsm, endpoint) in self.endpoints.iter().enumerate() {
-            endpoint.drop_links();
+            endpoint.drop_links_opened_by(time);
             self.hsms.suspend(hsm, now);
         }
     }

@@ -150,9 +150,14 @@ impl Endpoint {
 
     /// Closes all connections.
     pub(crate) fn drop_links(&self) {
+        self.drop_links_opened_by(Instant::now());
+    }
+
+    /// Closes the connections that were opened at `time` or earlier.
+    pub(crate) fn drop_links_opened_by(&self, time: Instant) {
         let mut connections = lock(&self.connections);
         connections.failure = None;
-        let links = std::mem::take(&mut connections.links);
+        let links = Vec::from_iter(connections.links.extract_if(.., |it| it.opened() <= time));
         drop(connections);
         links.iter().for_each(|link| link.close());
     }

@@ -79,6 +79,9 @@ impl Client {
                 if matches!(error, AttemptError::Refused(Error::ClusterRestored)) {
                     self.log_in.refused.store(session.number, Ordering::Release);
                 }
+                if matches!(error, AttemptError::Refused(Error::TicketInvalid)) {
+                    lock(&self.log_in.rejected_ticket).clone_from(&session.ticket);
+                }
                 // The connection's login has ended, so the connection is useless. After other errors, such as a busy
                 // HSM, the renewal is retried.
                 let ended = matches!(
@@ -127,6 +130,7 @@ impl Client {
         let Some(_gate) = lock_by(&self.log_in.gate, deadline) else { return Ok(()) };
         let session = self.log_in.session().filter(|_| !self.hsms.is_any_ready());
         // Another thread may have logged in already.
+        let session = session.filter(|it| it.ticket == *lock(&self.log_in.rejected_ticket));
         let Some(session) = session else { return Ok(()) };
         let now = Instant::now();
         // The connections that rejected the ticket are open and have no login.

@@ -64,6 +64,8 @@ pub(crate) struct LogInState {
     disproved: Mutex<Disproved>,
     /// The generation that a restore invalidated. All calls fail until the application logs in again.
     invalidated: AtomicU64,
+    /// The ticket that an HSM has last rejected. Such a reply can arrive after another thread has got a new ticket.
+    pub(crate) rejected_ticket: Mutex<Vec<u8>>,
     /// Held by the thread that logs in.
     pub(crate) gate: Mutex<()>,
     /// The last login that has ended, without its password. Its ticket accompanies the next logins, so that the cluster

@@ -83,7 +83,7 @@ impl AsyncDriver {
                     None
                 }
                 Next::LogIn => {
-                    self.client().drop_links();
+                    calling.drop_expired_links();
                     None
                 }
                 Next::GiveUp => return Err(calling.give_up()),

@@ -71,6 +71,8 @@ struct Calling<'a> {
     sequence: u64,
     attempts: [Option<Attempt>; ATTEMPTS_MAX],
     cause: Option<AttemptError>,
+    /// When the latest attempt got its connection.
+    sent: Option<Instant>,
 }
 
 /// Holds a position in the write window until dropped.
@@ -208,7 +210,7 @@ impl<'a> Calling<'a> {
         let call = client.start_call(request, kind, deadline);
         let required = CallWatermark::of(request.ask.as_ref());
         let attempts = [const { None }; ATTEMPTS_MAX];
-        Self { client, call, kind, required, request, sequence, attempts, cause: None }
+        Self { client, call, kind, required, request, sequence, attempts, cause: None, sent: None }
     }
 
     fn run(mut self, deadline: Instant) -> Result<Answered, End> {
@@ -233,8 +235,7 @@ impl<'a> Calling<'a> {
                     None
                 }
                 Next::LogIn => {
-                    // These connections carry the expired login.
-                    self.client.drop_links();
+                    self.drop_expired_links();
                     None
                 }
                 Next::GiveUp => return Err(self.give_up()),
@@ -245,6 +246,12 @@ impl<'a> Calling<'a> {
                 return Ok(answered);
             }
         }
+    }
+
+    /// Closes the connections that may carry the expired login. A newer connection stays, because another call that
+    /// was refused too may be logging in on it.
+    fn drop_expired_links(&self) {
+        self.client.drop_links_opened_by(self.sent.unwrap_or_else(Instant::now));
     }
 
     const fn is_login(&self) -> bool {
@@ -283,6 +290,7 @@ impl<'a> Calling<'a> {
             self.call.failed(hsm, Failure::NotSent, false, now);
             return None;
         };
+        self.sent = Some(Instant::now());
         self.request.seen = self.required.token(&client.seen, &link.watermark);
         let waits = !self.request.seen.is_empty() && client.hsms.are_several_ready();
         self.request.wait_ms = if waits { CATCH_UP_MS } else { 0 };
