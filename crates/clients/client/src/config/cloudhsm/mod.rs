@@ -202,9 +202,13 @@ impl CloudHsmFile {
 
     /// Whether the file was meant for a cluster of its own, unlike AWS's template or a file with
     /// only options. Such a file never yields to `casemate.toml`, even if it has no usable server.
-    pub(super) fn claims_cluster(&self) -> bool {
+    /// `id` and `addresses` are those of `casemate.toml`, whose pin the file may merely repeat.
+    pub(super) fn claims_cluster(&self, id: &str, addresses: &[String]) -> bool {
+        let is_other =
+            |pin: &Pin| pin.id != id || !pin.addresses.iter().any(|it| addresses.contains(it));
+
         self.is_standalone()
-            || self.settings().is_some_and(|it| it.pin.is_some())
+            || self.settings().is_some_and(|it| it.pin.as_ref().is_some_and(is_other))
             || self.entry().is_some_and(|it| it.hides_servers)
     }
 
@@ -269,17 +273,22 @@ pub(super) mod tests {
 
     #[test]
     fn only_a_file_that_was_never_given_a_server_may_yield_to_casemate_toml() {
-        let pin = r#"{"settings": {"pin": {"id": "x", "addresses": ["a:1"]}}}"#;
+        let pin = |id, address| {
+            format!(r#"{{"settings": {{"pin": {{"id": "{id}", "addresses": ["{address}"]}}}}}}"#)
+        };
+        let (same, other, clone) = (pin("x", "a:1"), pin("y", "a:1"), pin("x", "b:1"));
         for (members, own, is_claimed) in [
             (r#"{"servers": []}"#, r#"{"settings": {"slot": 1}}"#, false),
             (r#"{"servers": [{"hostname": "%%HSM_IP_ADDRESS%%"}]}"#, "null", false),
             (r#"{"servers": [{"hostname": "a", "enable": false}]}"#, "null", true),
             (r#"{"sevrers": [{"hostname": "a"}]}"#, "null", true),
             (r#"{"servers": []}"#, r#"{"standalone": true}"#, true),
-            (r#"{"servers": []}"#, pin, true),
+            (r#"{"servers": []}"#, same.as_str(), false),
+            (r#"{"servers": []}"#, other.as_str(), true),
+            (r#"{"servers": []}"#, clone.as_str(), true),
         ] {
             let text = format!(r#"{{"clusters": [{{"cluster": {members}}}], "casemate": {own}}}"#);
-            assert_eq!(file(&text).claims_cluster(), is_claimed, "{text}");
+            assert_eq!(file(&text).claims_cluster("x", &["a:1".into()]), is_claimed, "{text}");
         }
     }
 

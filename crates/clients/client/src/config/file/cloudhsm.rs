@@ -84,9 +84,9 @@ impl ConfigFile {
         cfg.check()?;
         let Some(entry) = cfg.cluster() else {
             return match Self::find_for(cfg.client().caller()) {
-                Ok(toml) if cfg.claims_cluster() => Err(conflict::no_server(cfg, &toml.path)),
+                Ok(toml) => conflict::check_fallback(cfg, &toml).map(|()| toml),
                 Err(error @ ConfigError::NotFound { .. }) => Err(cfg.lack().unwrap_or(error)),
-                found => found,
+                Err(error) => Err(error),
             };
         };
 

@@ -65,10 +65,15 @@ fn refusal(cfg: &CloudHsmFile, toml: &Path, cause: &'static str, remedy: String)
     ConfigError::Conflict { cfg, toml, cause, remedy }
 }
 
-/// Refuses `toml` to a client whose `cfg` was meant for a cluster, but has no usable server.
-pub(super) fn no_server(cfg: &CloudHsmFile, toml: &Path) -> ConfigError {
+/// Checks a client that is about to use `toml`, because `cfg` has no usable server.
+pub(super) fn check_fallback(cfg: &CloudHsmFile, toml: &ConfigFile) -> Result<(), ConfigError> {
+    let id = toml.config.trust.as_ref().map(|it| it.cluster.to_string()).unwrap_or_default();
+    if !cfg.claims_cluster(&id, &toml.config.addresses) {
+        return Ok(());
+    }
+
     let cause = "the first is for a cluster of its own, but its `servers` has no enabled HSM";
-    refusal(cfg, toml, cause, choice_by_address(cfg))
+    Err(refusal(cfg, &toml.path, cause, choice_by_address(cfg)))
 }
 
 fn choice_by_address(cfg: &CloudHsmFile) -> String {
