@@ -52,5 +52,5 @@ pub use error::ClientError;
 pub use expired::allow_expired_certificate;
 pub use session::LoggedIn;
 pub use socket::{AddressMap, SocketFactory};
-pub use trust::{PEER_PORT, check as check_chain, cluster_key};
+pub use trust::{check as check_chain, cluster_key};
 pub use unload_guard::stay_mapped;

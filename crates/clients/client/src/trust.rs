@@ -22,8 +22,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use crate::config::Trust;
 
 /// Why a server is refused that is an HSM's peer port.
-#[doc(hidden)]
-pub const PEER_PORT: &str = "this is the port on which HSMs reach each other: configure the HSM's port for clients, which is usually 2223";
+const PEER_PORT: &str = "this is the port on which HSMs reach each other: configure the HSM's port for clients, which is usually 2223";
 
 /// Why a chain is refused.
 #[derive(Debug, thiserror::Error)]
