@@ -59,6 +59,11 @@ impl Database {
         }
     }
 
+    /// Fails if [`Self::open`] would refuse `url`, without connecting.
+    pub fn check_url(url: &str) -> Result<()> {
+        Pool::new(url).map(drop)
+    }
+
     /// Opens a database without migrating it or following its journal.
     fn open_unmigrated(url: &str) -> Result<Self> {
         let pool = Pool::new(url)?;

@@ -47,13 +47,6 @@ pub(crate) struct Pool {
     epoch: watch::Sender<u64>,
 }
 
-impl crate::Database {
-    /// Fails if [`Self::open`] would refuse `url`, without connecting.
-    pub fn check_url(url: &str) -> Result<()> {
-        Pool::new(url).map(drop)
-    }
-}
-
 impl Pool {
     pub(crate) fn new(url: &str) -> Result<Arc<Self>> {
         let (dialect, size, warnings, target) = match url.split(':').next() {
