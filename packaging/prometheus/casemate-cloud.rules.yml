@@ -263,6 +263,11 @@ groups:
         for: 5m
         labels: {severity: ticket, id: maintenance_blocked}
         annotations: {summary: "Maintenance of a cluster is blocked.", description: "The repair depends on the cause. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMaintenanceBlocked
+        expr: casemate_cloud_finding{id="recipient_stuck"} > 0
+        for: 5m
+        labels: {severity: ticket, id: recipient_stuck}
+        annotations: {summary: "A cluster still encrypts its backups for a former key.", description: "Name the current key on the pool's hosts. `casemate-cloud status` has the details."}
       - alert: CasemateCloudZoneExposed
         expr: casemate_cloud_zone_exposed_clusters > 0 and on (job, instance) (casemate_cloud_finding{id="zone_exposed"} > 0) or on (job, instance) (casemate_cloud_finding{id="zone_exposed"} > 0)
         for: 30m
@@ -293,6 +298,21 @@ groups:
         for: 30m
         labels: {severity: ticket, id: no_spare_host}
         annotations: {summary: "The pool has no free host, so none that fails can be replaced.", description: "Add one to `pool.hosts`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPoolKeyFault
+        expr: casemate_cloud_finding{id="pool_key_unset"} > 0
+        for: 1h
+        labels: {severity: ticket, id: pool_key_unset}
+        annotations: {summary: "The pool has no pool key, so a thief of the credentials can take the keys.", description: "Give the hosts one, and set `pool.key_sha256`: see \"The pool key\" in the manual. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPoolKeyFault
+        expr: casemate_cloud_finding{id="host_pool_key"} > 0
+        for: 1h
+        labels: {severity: ticket, id: host_pool_key}
+        annotations: {summary: "The host of an HSM or a spare has no pool key, or another one, so it does not guard its keys, or cannot join.", description: "Give it the pool's /etc/casemate/pool.key, and restart it. If the hosts have a new key, correct `pool.key_sha256` instead. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPoolKeyFault
+        expr: casemate_cloud_finding{id="host_names_retired_key"} > 0
+        for: 1h
+        labels: {severity: ticket, id: host_names_retired_key}
+        annotations: {summary: "The host of an HSM or a spare still accepts a retired recovery key.", description: "Name only the current recovery key in its /etc/casemate/pool/recipients. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNetworkFault
         expr: casemate_cloud_pool_network_faults{part="hsm"} > 0 and on (job, instance) (casemate_cloud_finding{id="rules_unconfirmed"} > 0) or on (job, instance) (casemate_cloud_finding{id="rules_unconfirmed"} > 0)
         for: 5m
@@ -633,16 +653,31 @@ groups:
         for: 1d
         labels: {severity: ticket, id: disk_held_plaintext}
         annotations: {summary: "The disk of a front end held plaintext secrets, which its free blocks may keep.", description: "Move to a new disk that is sealed from the start. See \"Move a cloud\" in the manual, and seal the new host before you restore. Then destroy the old disk, and run `casemate-cloud rotate credentials --new-key /dev/shm/recovery-new.key`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCredentialsExported
+        expr: casemate_cloud_finding{id="credentials_exported"} > 0
+        for: 0m
+        labels: {severity: ticket, id: credentials_exported}
+        annotations: {summary: "The credentials were exported on a front end.", description: "Find out where the copy went, and replace the credentials if it may have leaked. Then pass each export's name to `casemate-cloud installation accept-risk` on that machine as root. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPlaintextSecrets
+        expr: casemate_cloud_finding{id="former_passphrase"} > 0
+        for: 1d
+        labels: {severity: ticket, id: former_passphrase}
+        annotations: {summary: "A former passphrase may still open the disk of a front end.", description: "Move to a new disk, and destroy this one and its snapshots: see \"After a leak\" in the manual. If you trust everyone who knew that passphrase, pass the risk's name to `casemate-cloud installation accept-risk` on that machine as root instead. `casemate-cloud status` has the details."}
       - alert: CasemateCloudServiceClusterChanged
         expr: casemate_cloud_finding{id="service_cluster_changed"} > 0
         for: 0m
-        labels: {severity: ticket, id: service_cluster_changed}
+        labels: {severity: page, id: service_cluster_changed}
         annotations: {summary: "A service cluster has changes that the installation did not make.", description: "Unless they are yours, treat the credentials as leaked: shut the intruder out, and replace the credentials. Accept each difference that is deliberate or dealt with: pass its name to `casemate-cloud cluster adopt` with --accept. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudServiceClusterChanged
+        expr: casemate_cloud_finding{id="service_admin_refused"} > 0
+        for: 1m
+        labels: {severity: page, id: service_admin_refused}
+        annotations: {summary: "A service cluster refuses the installation's login as its admin.", description: "If you have changed that login, undo the change. Otherwise treat the credentials as leaked: see \"Changes to a service cluster\" in the manual. `casemate-cloud status` has the details."}
       - alert: CasemateCloudServiceClusterUnchecked
         expr: casemate_cloud_finding{id="service_cluster_unchecked"} > 0
         for: 1m
         labels: {severity: ticket, id: service_cluster_unchecked}
-        annotations: {summary: "A service cluster cannot be checked for changes, and its log is not exported.", description: "Fix the cause. If the admin's login has changed and you did not change it, treat the credentials as leaked. `casemate-cloud status` has the details."}
+        annotations: {summary: "A service cluster cannot be checked for changes, and its log is not exported.", description: "Fix the cause. `casemate-cloud status` has the details."}
       - alert: CasemateCloudDiskFull
         expr: casemate_cloud_finding{id="disk_full"} > 0
         for: 1m
