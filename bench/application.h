@@ -24,9 +24,11 @@ static CK_SESSION_HANDLE log_in(const char *path, char *pin) {
     if (!library) errx(2, "%s", dlerror());
     check("C_GetFunctionList", ((CK_C_GetFunctionList)dlsym(library, "C_GetFunctionList"))(&module));
 
-    CK_ULONG slots = 1;
+    /* SoftHSM2 lists an empty token after its own. */
+    CK_SLOT_ID slots[2];
     CALL(C_Initialize, &(CK_C_INITIALIZE_ARGS){.flags = CKF_OS_LOCKING_OK});
-    CALL(C_GetSlotList, CK_TRUE, &slot, &slots);
+    CALL(C_GetSlotList, CK_TRUE, slots, &(CK_ULONG){2});
+    slot = slots[0];
 
     CK_SESSION_HANDLE session = open_session();
     CALL(C_Login, session, CKU_USER, (CK_UTF8CHAR_PTR)pin, strlen(pin));

@@ -95,6 +95,15 @@ static void envelope(void) {
     CALL(C_DestroyObject, session, data_key);
 }
 
+static void generated_envelope(void) {
+    CK_ULONG bytes = 32;
+    CK_ATTRIBUTE attributes[] = {SET(CKA_SENSITIVE), SET(CKA_ENCRYPT), {CKA_VALUE_LEN, &bytes, sizeof bytes}};
+    CK_OBJECT_HANDLE data_key;
+    CALL(C_GenerateKey, session, &(CK_MECHANISM){CKM_AES_KEY_GEN, NULL, 0}, attributes, COUNT(attributes), &data_key);
+    encrypt_with((CK_MECHANISM){CKM_AES_ECB, NULL, 0}, data_key, SMALL);
+    CALL(C_DestroyObject, session, data_key);
+}
+
 /* What `p11tool --list-privkeys` does for each key. */
 static void list(void) {
     for (int number = 0; number < LISTED_KEYS; number++) {
@@ -137,7 +146,7 @@ static const struct {
 } JOBS[] = {
     {"prepare", prepare, false}, {"envelope", envelope, true}, {"list", list, false}, {"sign-once", sign_once, false},
     {"new-pair", new_pair, false}, {"wrap", wrap, true}, {"wrap-after-query", wrap_after_query, true}, {"unwrap", unwrap, true},
-    {"ecb", ecb, true}, {"ctr", ctr, true}, {"large", large, true},
+    {"ecb", ecb, true}, {"ctr", ctr, true}, {"large", large, true}, {"generated-envelope", generated_envelope, false},
 };
 
 static double seconds(clockid_t clock) {

@@ -23,6 +23,7 @@ PIN = "app:app-password"
 JOBS = {
     "sign-once": "a short-lived process signs once",
     "envelope": "unwrap a session key, encrypt 1 KiB, destroy the key",
+    "generated-envelope": "the same with a generated key and ECB",
     "list": "list 30 keys, with a login for each",
     "wrap": "AES key wrap",
     "wrap-after-query": "the same after a length query",
@@ -32,8 +33,8 @@ JOBS = {
     "large": "AES-GCM 1 MiB",
     "new-pair": "a new token pair, its public attributes, a signature",
 }
-# p11-kit's remoting refuses the parameters of the other mechanisms, or is no peer for them.
-REMOTED_JOBS = ("envelope",)
+# p11-kit's remoting refuses AES key wrap and CBC, so this job stands in for `envelope` there.
+REMOTED_JOB = "generated-envelope"
 
 
 @dataclass(frozen=True)
@@ -92,7 +93,7 @@ def measure(module: Path, rounds: int, seconds: float) -> dict[tuple[str, str], 
 
         samples: dict[tuple[str, str], list[Cost]] = {}
         for job in JOBS:
-            for system in in_turn(systems if job in REMOTED_JOBS else systems[:2], rounds):
+            for system in in_turn(systems if job == REMOTED_JOB else systems[:2], rounds):
                 samples.setdefault((job, system.name), []).append(system.measure(program, job, 0 if job == "sign-once" else seconds))
     return {key: Cost(median(it.time for it in costs), median(it.cpu for it in costs)) for key, costs in samples.items()}
 
@@ -108,7 +109,7 @@ def report(costs: dict[tuple[str, str], Cost]) -> bool:
 
     ratios = {
         "envelope: CPU time against SoftHSM2 in process": (cpu("envelope") / cpu("envelope", "SoftHSM2"), 3),
-        "envelope: time against SoftHSM2 behind p11-kit": (costs["envelope", "Casemate"].time / costs["envelope", "p11-kit"].time, 0.5),
+        "with a generated key: time against SoftHSM2 behind p11-kit": (costs[REMOTED_JOB, "Casemate"].time / costs[REMOTED_JOB, "p11-kit"].time, 0.5),
         "a short-lived process: CPU time against SoftHSM2": (cpu("sign-once") / cpu("sign-once", "SoftHSM2"), 2),
         "a wrap with a length query against one without: CPU time": (cpu("wrap-after-query") / cpu("wrap"), 1.2),
         "ECB against CTR: CPU time": (cpu("ecb") / cpu("ctr"), 1.1),
