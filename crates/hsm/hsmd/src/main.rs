@@ -21,6 +21,7 @@ mod hardening;
 mod hints;
 mod isolation;
 mod key_stretching;
+mod last_writes;
 mod log;
 mod memory_lock;
 mod module;
@@ -43,7 +44,6 @@ mod standby;
 mod start;
 mod tls;
 mod tpm;
-mod usage_counters;
 mod witness;
 mod zeroize;
 

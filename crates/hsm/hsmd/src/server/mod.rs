@@ -24,7 +24,7 @@ use crate::configuration::Configuration;
 use crate::sealing_provider::SealingProvider;
 use crate::source_filter::{NOT_ADMITTED, Path, SourceFilter};
 use crate::tls::Tls;
-use crate::{hardening, usage_counters};
+use crate::{hardening, last_writes};
 
 mod connection;
 mod fair_queue;
@@ -342,6 +342,6 @@ impl Running {
             }
         }
         let Shared { reader, cluster, clock, .. } = &*self.shared;
-        usage_counters::commit(reader, cluster, clock.now());
+        last_writes::commit(reader, cluster, clock.now());
     }
 }
