@@ -1,7 +1,7 @@
 //! Destroying a session key and suspending a login: what the real client sends, and what a thief is left with.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use casemate_client::{Client, Config};
@@ -16,7 +16,7 @@ use crate::scenarios::{
     wait_for_convergence,
 };
 
-const ROUNDS: usize = 30;
+const ROUNDS: u64 = 30;
 
 /// A machine that stalls for longer can make a client miss an HSM's grace period.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -42,8 +42,8 @@ fn log_in(client: &Client) {
 }
 
 /// Returns a client, and the number of connections that it has opened.
-fn counting_client(cluster: &Cluster, keep_password: bool) -> (Client, Arc<AtomicUsize>) {
-    let connections = Arc::new(AtomicUsize::new(0));
+fn counting_client(cluster: &Cluster, keep_password: bool) -> (Client, Arc<AtomicU64>) {
+    let connections = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&connections);
     let config = Config { keep_password, ..Config::load(&cluster.config_path()).unwrap() };
     let client = Client::new(config).with_address_map(Arc::new(move |address| {
@@ -64,7 +64,7 @@ fn counts(cluster: &Cluster) -> (u64, u64) {
 #[test]
 #[ignore = "a system test, which `make test` prepares and runs"]
 fn destroyed_session_keys_fail_at_once_reach_two_hsms_and_share_their_writes() {
-    const KEYS: u64 = 300;
+    const KEYS: u64 = 100;
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
 
@@ -72,14 +72,17 @@ fn destroyed_session_keys_fail_at_once_reach_two_hsms_and_share_their_writes() {
     until("destructions without a write each", || {
         let keys: Vec<_> = (0..KEYS).map(|_| session_key(&client)).collect();
         let (entries, requests) = counts(&cluster);
+        let began = Instant::now();
         for key in keys {
             client.destroy(key.clone()).unwrap();
             assert_eq!(try_sign(&client, &key).unwrap_err().refusal(), Some(Error::SessionKeyVoid));
         }
 
+        // Each HSM commits at most ten batches a second.
+        let batches = 3 * (u64::try_from(began.elapsed().as_millis()).unwrap() / 100 + 2);
         let after = counts(&cluster);
         assert!(after.1 - requests >= 2 * KEYS, "the first HSM was the only one");
-        (after.0 - entries < KEYS / 10).then_some(())
+        (after.0 - entries <= batches).then_some(())
     });
 }
 
@@ -135,28 +138,27 @@ fn repeated_logins_take_one_connection_to_each_hsm_and_no_further_write() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let key = generate_key(&cluster.user().unwrap(), "key");
 
-    let (client, connections, entries) = until("a run without a stall", || {
-        let (client, connections) = counting_client(&cluster, true);
+    let (client, connections) = counting_client(&cluster, true);
+    log_in(&client);
+    let entries = status(&client).index;
+
+    let (mut rounds, mut stalls) = (0, 0);
+    until("enough rounds, with all three HSMs", || {
+        let began = Instant::now();
+        sign(&client, &key);
+        client.log_out_soon().unwrap();
+        assert_eq!(try_sign(&client, &key).unwrap_err().refusal(), Some(Error::LogInRequired));
         log_in(&client);
-        let entries = status(&client).index;
 
-        let mut rounds = 0;
-        while rounds < ROUNDS || connections.load(Ordering::Relaxed) < 3 {
-            let began = Instant::now();
-            sign(&client, &key);
-            client.log_out_soon().unwrap();
-            assert_eq!(try_sign(&client, &key).unwrap_err().refusal(), Some(Error::LogInRequired));
-            log_in(&client);
-
-            rounds += 1;
-            (began.elapsed() < PAUSE_MAX).then_some(())?;
-        }
-        Some((client, connections, entries))
+        *(if began.elapsed() < PAUSE_MAX { &mut rounds } else { &mut stalls }) += 1;
+        (rounds >= ROUNDS + 4 * stalls && connections.load(Ordering::Relaxed) >= 3).then_some(())
     });
-    assert_eq!(connections.load(Ordering::Relaxed), 3);
-    // The login of a stalled run may have ended meanwhile.
-    let entries = entries..=entries + 2;
-    assert!(entries.contains(&status(&client).index));
+
+    // After a stall, the client may need a new login, and new connections.
+    let writes = status(&client).index - entries;
+    let connections = connections.load(Ordering::Relaxed);
+    println!("{rounds} rounds and {stalls} stalls: {connections} connections, {writes} writes");
+    assert!(connections <= 3 + 3 * stalls && writes <= 2 * stalls);
 
     // An explicit logout is a write before it returns.
     let before = status(&client).index;

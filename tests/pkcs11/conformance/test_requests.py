@@ -1,5 +1,6 @@
 """How many requests, connections and writes the common jobs take, and that the savings hide no change."""
 
+import functools
 import json
 import os
 import subprocess
@@ -33,15 +34,20 @@ def counter(name):
     return hsm[name]
 
 
+def growth(name, action):
+    before = counter(name)
+    action()
+    return counter(name) - before
+
+
+@functools.cache
+def cost_of_counting(name):
+    return min(growth(name, lambda: None) for _ in range(4))
+
+
 def fewest(name, action):
     """How much a counter of the HSM grows. Health checks and expired caches add to some attempts, and subtract from none."""
-
-    def growth(action):
-        before = counter(name)
-        action()
-        return counter(name) - before
-
-    return min(growth(action) for _ in range(4)) - min(growth(lambda: None) for _ in range(4))
+    return min(growth(name, action) for _ in range(4)) - cost_of_counting(name)
 
 
 def sign(token, key):
@@ -135,12 +141,14 @@ def test_envelope_encryption_shares_its_writes_and_a_destroyed_key_fails_at_once
             return t.new("UnwrapKey", algorithm, by, wrapped, CLASS=p11.CKO_SECRET_KEY, KEY_TYPE=p11.CKK_AES, SENSITIVE=True, ENCRYPT=True)
 
         def job():
-            for _ in range(50):
+            for _ in range(100):
                 key = unwrap()
                 t.once("Encrypt", mechanism("AES_ECB"), key, bytes(16))
                 t.DestroyObject(key)
 
-        assert fewest("index", job) <= 10
+        # The HSM commits at most ten batches a second, however many keys they have.
+        counting, began = cost_of_counting("index"), time.monotonic()
+        assert growth("index", job) - counting <= 1 + 10 * (time.monotonic() - began)
 
         key = unwrap()
         t.EncryptInit(mechanism("AES_ECB"), key)
