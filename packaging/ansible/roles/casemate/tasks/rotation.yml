@@ -5,6 +5,7 @@
   ansible.builtin.assert:
     that:
       - casemate_found.credentials != '' or not casemate_is_front_end
+      - casemate_found.hosts | length > 0 or inventory_hostname not in casemate_holders
       - casemate_secrets is directory
     fail_msg: Run install.yml first, with the same casemate_secrets.
     quiet: true
