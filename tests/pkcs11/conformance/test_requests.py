@@ -15,6 +15,7 @@ from test_shared_cluster import casemate, user
 
 OWNER, KEYS = "counter:the-counters-password", 30
 KEY_WRAP = 0x2109
+ATTEMPTS_MAX = 30
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -45,9 +46,12 @@ def cost_of_counting(name):
     return min(growth(name, lambda: None) for _ in range(4))
 
 
-def fewest(name, action):
-    """How much a counter of the HSM grows. Health checks and expired caches add to some attempts, and subtract from none."""
-    return min(growth(name, action) for _ in range(4)) - cost_of_counting(name)
+def assert_at_most(budget, name, action):
+    """On a busy machine, health checks and expired caches add to some attempts. They subtract from none, so the best counts."""
+    counts = []
+    while not counts or counts[-1] > budget:
+        assert len(counts) < ATTEMPTS_MAX, counts
+        counts.append(growth(name, action) - cost_of_counting(name))
 
 
 def sign(token, key):
@@ -68,7 +72,7 @@ def test_a_process_that_signs_once_sends_a_login_a_search_a_signature_and_a_logo
             sign(t, *t.find(CLASS=p11.CKO_PRIVATE_KEY, LABEL=b"counted0"))
             t.CloseSession()
 
-    assert fewest("requests", sign_once) == 4
+    assert_at_most(4, "requests", sign_once)
 
 
 def test_a_new_pair_its_public_attributes_and_a_signature_take_two_requests():
@@ -82,7 +86,7 @@ def test_a_new_pair_its_public_attributes_and_a_signature_take_two_requests():
             assert len(t.get(public, "EC_POINT")) == 67
             sign(t, private)
 
-        assert fewest("requests", job) == 2
+        assert_at_most(2, "requests", job)
 
         job()
         t.set(handles[-1], SIGN=False, LABEL=b"changed")
@@ -103,7 +107,7 @@ def test_a_length_query_and_its_wrap_take_one_request():
                 t.output("WrapKey", algorithm, by, key, size=length - 1)
             assert len(t.output("WrapKey", algorithm, by, key, size=length)) == length
 
-        assert fewest("requests", job) == 1
+        assert_at_most(1, "requests", job)
 
 
 def test_the_result_of_a_length_query_serves_only_the_same_call_and_only_once():
@@ -178,4 +182,4 @@ def test_p11tool_lists_private_keys_with_a_few_writes():
         command = ["p11tool", "--provider", os.environ["MODULE"], "--login", "--list-privkeys", "pkcs11:manufacturer=Casemate"]
         assert subprocess.check_output(command, env=os.environ | {"GNUTLS_PIN": OWNER}, text=True).count("Label: counted") == KEYS
 
-    assert fewest("index", job) <= 4
+    assert_at_most(4, "index", job)

@@ -60,8 +60,8 @@ impl Client {
         Some(())
     }
 
-    /// A resumed login would bring its session objects back. Without `keep_password`, no connection may outlast the
-    /// login, because its buffers have held the password.
+    /// A resumed login would bring its session objects back. A client without `keep_password` has asked
+    /// for the stricter handling of its credentials, so its login ends at once.
     fn may_suspend(&self, session: &Session) -> bool {
         session.may_suspend
             && self.config.keep_password
