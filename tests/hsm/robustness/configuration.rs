@@ -242,7 +242,7 @@ fn client_reports_the_cause_of_an_invalid_configuration() {
     };
     for (text, cause) in [
         ("", "missing field `cluster`"),
-        ("\u{0}", "line 1"),
+        ("\u{0}", "neither UTF-8, nor UTF-16"),
         ("[cluster]\naddresses = ['a:1']\nport = 3\n", "line 3: unknown field `port`"),
         ("[cluster]\naddresses = []\n", "names no HSM"),
         ("[cluster]\naddresses = 'a:1'\n", "line 2"),

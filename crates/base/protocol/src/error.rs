@@ -994,7 +994,7 @@ mod tests {
             assert_eq!(Error::from_wire(code, argument, retry), error);
             assert!(!error.to_string().is_empty());
         }
-        assert_eq!(Error::every().count(), 163);
+        assert_eq!(Error::every().count(), 165);
     }
 
     #[test]
