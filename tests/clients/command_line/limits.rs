@@ -66,7 +66,7 @@ fn past(limit: &str) -> Past {
 /// The beginnings of the names of the limits that refuse no caller's value.
 const INTERNAL: &str = "HELLO_ MESSAGES_BEGUN_ FIND_PAGE_ RANDOM_ VOTERS_ JOINING_ BACKUPS_ JOURNAL_ \
     ESCROW_ KEY_USE_ REMOVED_ IDLE_ SESSION_FLOORS_ REST_ UNASKED_ ATTEMPT_ GUESS_ FORMER_ LOG_INS_ \
-    OPEN_ GCM_NOT_ENTERED_ REVIEWED_";
+    OPEN_ GCM_NOT_ENTERED_ REVIEWED_ DISCARDED_ SUSPENDED_";
 
 /// Returns the name and value of each maximum and minimum in the page's first two tables.
 fn limits() -> Vec<(String, u64)> {
