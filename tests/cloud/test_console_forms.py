@@ -50,7 +50,7 @@ class Forms(HTMLParser):
 
     def handle_data(self, data):
         if self.area:
-            self.all[-1]["values"][self.area], self.area = data, None
+            self.all[-1]["values"][self.area], self.area = data.removeprefix("\n"), None
 
     def handle_endtag(self, tag):
         self.area = None

@@ -118,6 +118,8 @@ def test_the_commands_of_a_cluster_that_waits_for_its_owner_run_as_pasted(root, 
     shutil.copy(cluster.ca_key, cluster.directory / "customerCA.key")
     cluster.configure()
     cluster.casemate("cluster", "activate", "--password", "adminpassword", "--customer-key", cluster.ca_key, "--customer-cert", cluster.ca)
+    # The commands must bring their own configuration.
+    cluster.config.unlink()
 
     def follow_advice(reason):
         def shown():
@@ -137,6 +139,7 @@ def test_the_commands_of_a_cluster_that_waits_for_its_owner_run_as_pasted(root, 
     follow_advice(f"{second} needs your approval")
     follow_advice("witness needs your approval")
     cluster.wait("ACTIVE", 2)
+    assert "clients move to the other HSMs" in visitor.post(path, action="delete-hsm", hsm=first).text
 
     for hsm in first, second:
         visitor.submit(path, action="delete-hsm", hsm=hsm, confirm="yes")
