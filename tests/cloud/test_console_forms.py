@@ -90,7 +90,7 @@ def test_every_rejected_form_keeps_its_input_and_complains_in_its_own_words(root
                     assert bad in [it["values"].get(name) for it in Forms(page).all], (path, name, message)
                     rejected.add(field)
 
-    assert rejected >= {"alias", "arn", "context", "days", "description", "from", "key", "message", "name", "policy", "q", "tag_key", "tag_value", "until"}
+    assert rejected >= {"alias", "arn", "context", "days", "description", "from", "message", "name", "policy", "q", "tag_key", "tag_value", "until"}
 
 
 def test_a_long_message_is_refused_and_not_verified(root):

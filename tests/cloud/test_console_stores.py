@@ -151,6 +151,20 @@ def test_the_commands_of_a_cluster_that_waits_for_its_owner_run_as_pasted(root, 
     cluster.delete()
 
 
+def test_the_shown_commands_renew_a_certificate_that_expires_soon(root):
+    cluster, visitor = root.create_cluster(), visit(root)
+    cluster.sign = lambda csr: run("openssl", "x509", "-req", "-CA", cluster.ca, "-CAkey", cluster.ca_key, "-days", 10, input=csr).stdout
+    cluster.create_ca()
+    cluster.bring_up()
+    shutil.copy(cluster.ca, cluster.directory / "customerCA.crt")
+    shutil.copy(cluster.ca_key, cluster.directory / "customerCA.key")
+
+    page = wait_for(lambda: "Renew it" in (shown := visitor.get(f"clusters/{cluster.id}")).text and shown)
+    paste(page.contents("pre"), cluster, CASEMATE_CONFIG=str(cluster.config))
+    wait_for(lambda: "Renew it" not in visitor.get(f"clusters/{cluster.id}").text)
+    cluster.delete()
+
+
 def test_the_list_of_backups_follows_a_backup_that_expires():
     with Cloud(hsms={"backup_interval_seconds": 1}) as cloud:
         account = cloud.create_account()
