@@ -57,6 +57,7 @@ mod object_counts;
 mod parsed_policies;
 mod postponement;
 mod preload;
+mod private_key;
 mod probes;
 mod public_key;
 mod references;

@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use casemate_client::AsyncDriver;
-use casemate_protocol::messages::{Answer, Ask, Data, Operation, Part};
+use casemate_protocol::messages::{
+    Answer, Ask, Data, DeriveKey, GenerateKeyPair, GetAttributes, Operation, Part,
+};
 
 use super::{BUFFERED_LEN_MAX, KeyUse, data_key, sign, zero_iv};
 use crate::{
-    Buffer, Ciphertext, Client, DataKey, Digest, Error, Mechanism, Object, PrivateOrSecretKey,
-    PublicOrSecretKey, Refusal, Result, SecretKey,
+    AttributeType, Attributes, Buffer, Ciphertext, Client, Curve, DataKey, Digest, Error, KeyType,
+    Mechanism, MechanismType, Object, ObjectClass, PrivateOrSecretKey, PublicOrSecretKey, Refusal,
+    Result, SecretKey,
 };
 
 struct Shared(Client);
@@ -97,6 +100,63 @@ impl AsyncClient {
         Ok(self.encrypt(key, mechanism, Buffer::default()).await?.data)
     }
 
+    /// Generates a key pair on a Weierstrass curve, for use outside the HSM. Returns its DER
+    /// `SubjectPublicKeyInfo` and its private scalar. See [`Client::generate_key_pair`].
+    pub async fn generate_ec_data_key(&self, curve: Curve) -> Result<(Buffer, Buffer)> {
+        let public = Attributes::new().with_bytes(AttributeType::EcParams, curve.ec_params());
+        let request = GenerateKeyPair {
+            mechanism: Some(Mechanism::from(MechanismType::EcKeyPairGen).into_wire()),
+            public: Some(public.into_wire()),
+            private: Some(readable().into_wire()),
+        };
+        let Answer::PairMade(pair) = self.driver.call(Ask::GenerateKeyPair(request)).await? else {
+            return Err(Error::UnexpectedReply);
+        };
+
+        let (public, private) = (Object::from_wire(pair.public)?, Object::from_wire(pair.private)?);
+        let spki = self.attribute(&public, AttributeType::PublicKeyInfo).await?;
+        Ok((spki, self.attribute(&private, AttributeType::Value).await?))
+    }
+
+    /// Derives a secret of `length` bytes, for use outside the HSM. See [`Client::derive_key`].
+    pub async fn derive_secret(
+        &self,
+        key: &impl PrivateOrSecretKey,
+        mechanism: impl Into<Mechanism>,
+        length: usize,
+    ) -> Result<Buffer> {
+        let key: &Object = key.as_ref();
+        let secret = readable().class(ObjectClass::SecretKey).key_type(KeyType::GenericSecret);
+        let request = DeriveKey {
+            base_key: Some(key.to_wire()),
+            mechanism: Some(mechanism.into().into_wire()),
+            template: Some(secret.with_number(AttributeType::ValueLen, length as u64).into_wire()),
+        };
+        let Answer::Made(made) = self.driver.call(Ask::DeriveKey(request)).await? else {
+            return Err(Error::UnexpectedReply);
+        };
+        self.attribute(&Object::from_wire(Some(made))?, AttributeType::Value).await
+    }
+
+    /// Reads an attribute of a session key, from its handle if that has the attribute.
+    async fn attribute(&self, key: &Object, attribute: AttributeType) -> Result<Buffer> {
+        if let Some(value) = key.session_attributes().and_then(|it| it.bytes(attribute)) {
+            return Ok(value.into());
+        }
+
+        let request =
+            GetAttributes { object: Some(key.to_wire()), attributes: vec![attribute.number()] };
+        let Answer::Attributes(mut found) = self.driver.call(Ask::GetAttributes(request)).await?
+        else {
+            return Err(Error::UnexpectedReply);
+        };
+        let answer = found.attributes.pop().ok_or(Error::UnexpectedReply)?;
+        match answer.error {
+            Some(error) => Err(Refusal::from(error).into()),
+            None => Ok(answer.value.into()),
+        }
+    }
+
     /// See [`Client::sign`].
     pub async fn sign(
         &self,
@@ -133,6 +193,11 @@ impl AsyncClient {
             _ => Err(Error::UnexpectedReply),
         }
     }
+}
+
+/// The template of a session key whose value can be read.
+fn readable() -> Attributes {
+    Attributes::new().extractable(true).with_flag(AttributeType::Sensitive, false)
 }
 
 fn whole(key: &Object, mechanism: Mechanism, input: Buffer) -> Result<Operation> {

@@ -52,10 +52,9 @@ pub(super) async fn derive(request: &Request<'_>, input: Derive) -> Result<Outpu
     let parameters = Parameters::Ecdh { kdf: EcdhKdf::None, shared_data: Vec::new(), public_key };
     let mechanism = Mechanism::new(MechanismType::Ecdh1Derive, parameters);
     let no_curve = || Error::internal(format!("{} keys are not on a curve", key.spec));
-    let template = shared_secret_template(key.spec.coordinate_bytes().ok_or_else(no_curve)?);
-    let secret = request.kms.hsms.with_key_blocking(material.hsm_object()?, move |hsm, key| {
-        let secret = hsm.derive_key(key, mechanism, template)?;
-        hsm.attribute(&secret, AttributeType::Value)
+    let length = key.spec.coordinate_bytes().ok_or_else(no_curve)?;
+    let secret = request.kms.hsms.with_key(material.hsm_object()?, |hsm, key| async move {
+        hsm.derive_secret(&key, mechanism, length).await
     });
     let secret = secret.await?;
 

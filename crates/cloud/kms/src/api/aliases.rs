@@ -115,8 +115,8 @@ pub(super) async fn create(request: &Request<'_>, input: Point) -> Result<Output
     let arn = authorize(request, &input.alias_name)?;
     let key = request.key(&input.target_key_id).await?;
 
-    let mut tx =
-        request.join(request.account(), storage::reads(&key).record::<Alias>(&arn)).await?;
+    let reads = Reads::default().record::<Alias>(&arn).likely_absent();
+    let mut tx = request.join(request.account(), reads.and(storage::reads(&key))).await?;
     require_free(tx.get::<Alias>(&arn).await?.as_ref())?;
     attach(request, &mut tx, &key, &input.alias_name, UnixMillis::now()).await?;
     request.commit_for(tx, &key.arn).await?;

@@ -1,21 +1,21 @@
 //! Data keys, data key pairs and random bytes, all generated in an HSM.
 
 use casemate_aws_wire::{Error, Output, Result};
-use casemate_sdk::{Client, SecretKey};
+use casemate_sdk::{Buffer, Client, Curve, KeyPairSpec, SecretKey};
 use zeroize::Zeroizing;
 
 use super::store_requests::StoreId;
 use super::{encryption, stores};
-use crate::ciphertext;
 use crate::errors::{ensure, stop_dry_run, unsupported};
 use crate::hsm::keys;
 use crate::model::algorithms::{Algorithm, Spec};
 use crate::model::grant::GrantTokens;
 use crate::model::key::Origin;
-use crate::model::records::Location;
+use crate::model::records::{HsmObject, Location};
 use crate::request::Request;
 use crate::wire::Field::{Absent, Bytes, Str};
 use crate::wire::{EncryptionContext, Fields, KeyId, Number, Unsupported, enumeration, input};
+use crate::{ciphertext, private_key};
 
 enumeration! {
     enum DataKeySpec { Aes128 = "AES_128", Aes256 = "AES_256" }
@@ -88,6 +88,30 @@ pub(super) async fn key<const PLAINTEXT: bool>(
     request.reply_used(&key, &fields)
 }
 
+/// Generates a pair in the cluster of `material`, and returns its SubjectPublicKeyInfo and PKCS#8.
+async fn generate_pair(
+    request: &Request<'_>,
+    material: &HsmObject,
+    spec: KeyPairSpec,
+) -> Result<(Vec<u8>, Buffer)> {
+    let hsms = &request.kms.hsms;
+    match spec {
+        // Such a key takes the HSM less time than it would take to wake a thread for the call.
+        KeyPairSpec::Ec(curve) if curve != Curve::Ed25519 => {
+            let generate = hsms
+                .with_key(material, |hsm, _| async move { hsm.generate_ec_data_key(curve).await });
+            let (public, scalar) = generate.await?;
+
+            let private = private_key::pkcs8(spec, &public, &[scalar]);
+            Ok((public.to_vec(), private.ok_or_else(|| Error::internal("a new key is malformed"))?))
+        }
+        _ => {
+            let generate = move |hsm: &Client| keys::generate_data_key_pair(hsm, spec);
+            hsms.call(&material.location, generate).await
+        }
+    }
+}
+
 pub(super) async fn pair<const PLAINTEXT: bool>(
     request: &Request<'_>,
     input: Pair,
@@ -108,8 +132,7 @@ pub(super) async fn pair<const PLAINTEXT: bool>(
     let rate = if spec.is_rsa() { &kms.rsa_generation_rate } else { &kms.asymmetric_rate };
     rate.admit(request.call.caller)?;
     let material = key.current_material()?;
-    let generate = move |hsm: &Client| keys::generate_data_key_pair(hsm, pair);
-    let (public, private) = kms.hsms.call(&material.hsm_object()?.location, generate).await?;
+    let (public, private) = generate_pair(request, material.hsm_object()?, pair).await?;
 
     let blob =
         encryption::encrypt_with(request, &key, Algorithm::Symmetric, context, private.clone())

@@ -7,11 +7,12 @@ use casemate_sdk::{
     AttributeType as A, Attributes, Buffer, Client, Error, KeyPair, KeyPairSpec, KeySpec, KeyType,
     Mechanism, MechanismType, MlKemParameterSet, Object, ObjectClass, Refusal, Result,
 };
-use der::asn1::{Any, AnyRef, BitStringRef, ObjectIdentifier};
-use der::{Encode, Tag, TagNumber};
+use der::Encode;
+use der::asn1::{Any, BitStringRef, ObjectIdentifier};
 
 use crate::limits::RSA_GENERATION_SECONDS;
 use crate::model::algorithms::{Kind, Pair, Spec, Usage};
+use crate::private_key;
 
 const FINGERPRINT_LABEL: &[u8] = b"casemate/kms-material/v1";
 
@@ -145,34 +146,19 @@ pub(crate) fn generate_data_key_pair(
     spec: KeyPairSpec,
 ) -> Result<(Vec<u8>, Buffer)> {
     let pair = generate_pair(client, spec, readable())?;
-    let private = if let KeyPairSpec::MlKem(set) = spec {
-        let seed = client.attribute(&pair.private, A::Seed)?;
-        ml_kem_pkcs8(set, &seed).or(Err(Error::UnexpectedReply))?
-    } else {
-        // The HSM produces PKCS#8 only when it wraps a key, so the key is wrapped and then
-        // decrypted.
-        let usage = Attributes::new().with_flag(A::Wrap, true).with_flag(A::Decrypt, true);
-        let transport = client.generate_key(KeySpec::Aes256, usage)?;
-        let wrapped = client.wrap_key(&transport, MechanismType::AesKeyWrapKwp, &pair.private)?;
-        client.decrypt(&transport, MechanismType::AesKeyWrapKwp, &wrapped.data)?
-    };
-    Ok((public_key_der(client, spec, &pair)?, private))
+    let numbers = Vec::from_iter(private_key::attributes(spec).iter().map(|it| it.number()));
+    let values = client.attribute_values(&pair.private, &numbers)?;
+    let values = values.into_iter().collect::<std::result::Result<Vec<_>, _>>()?;
+
+    let public = public_key_der(client, spec, &pair)?;
+    let private = private_key::pkcs8(spec, &public, &values).ok_or(Error::UnexpectedReply)?;
+    Ok((public, private))
 }
 
 /// The AlgorithmIdentifier of an ML-KEM parameter set, which consists only of an OID.
 fn ml_kem_algorithm(set: MlKemParameterSet) -> der::Result<[ObjectIdentifier; 1]> {
     const KEMS: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.4");
     Ok([KEMS.push_arc(set as u32)?])
-}
-
-/// Encodes an ML-KEM private key as PKCS#8 in the seed form. The seed is copied only into buffers
-/// that are wiped.
-fn ml_kem_pkcs8(set: MlKemParameterSet, seed: &[u8]) -> der::Result<Buffer> {
-    let tag = Tag::ContextSpecific { constructed: false, number: TagNumber(0) };
-    let key = Buffer::from(AnyRef::new(tag, seed)?.to_der()?);
-    let algorithm = Any::encode_from(&ml_kem_algorithm(set)?)?;
-    let version = AnyRef::new(Tag::Integer, &[0])?;
-    Ok([version, (&algorithm).into(), AnyRef::new(Tag::OctetString, &key)?].to_der()?.into())
 }
 
 fn public_key_der(client: &Client, spec: KeyPairSpec, pair: &KeyPair) -> Result<Vec<u8>> {
@@ -185,19 +171,4 @@ fn public_key_der(client: &Client, spec: KeyPairSpec, pair: &KeyPair) -> Result<
         [Any::encode_from(&ml_kem_algorithm(set)?)?, bits].to_der()
     };
     encode().or(Err(Error::UnexpectedReply))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_ml_kem_seed_is_encoded_as_pkcs8() {
-        let algorithm = [0x30, 11, 6, 9, 0x60, 0x86, 0x48, 1, 0x65, 3, 4, 4, 2];
-        let expected = [&[0x30, 0x54, 2, 1, 0][..], &algorithm, &[4, 0x42, 0x80, 0x40], &[7; 64]];
-        assert_eq!(
-            *ml_kem_pkcs8(MlKemParameterSet::MlKem768, &[7; 64]).unwrap(),
-            expected.concat()
-        );
-    }
 }
