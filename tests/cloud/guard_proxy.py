@@ -23,14 +23,15 @@ IN_THE_LOCKS_STATEMENT = "the guard is in the lock's statement"
 
 def messages(source):
     """Yields each message of a client with its type, and `None` whenever the client pauses. The first message has no type."""
-    buffer, type_bytes = b"", 0
+    buffer, type_bytes, poll = b"", 0, select.poll()
+    poll.register(source, select.POLLIN)
     while True:
         end = type_bytes + int.from_bytes(buffer[type_bytes : type_bytes + 4])
         if len(buffer) >= max(end, type_bytes + 4):
             yield buffer[:type_bytes], buffer[type_bytes + 4 : end]
             buffer, type_bytes = buffer[end:], 1
             continue
-        if not select.select([source], [], [], 0.02)[0]:
+        if not poll.poll(20):
             yield None
         if not (data := source.recv(65536)):
             return
@@ -68,6 +69,7 @@ class GuardProxy(LossyProxy):
                     self.delivered.set()
                     break
         self.shut_down(sink)
+        source.close()
 
     def forward_statements(self, client, server):
         held, has_guard, incoming = None, False, messages(client)
