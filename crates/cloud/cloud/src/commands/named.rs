@@ -78,8 +78,8 @@ fn fault_of_span(span: &str) -> Option<String> {
     let words = Vec::from_iter(span.split(' '));
     match words[..] {
         ["casemate-cloud", ref arguments @ ..] => fault(arguments),
-        // `pool` alone is the name of a driver, and not the command.
-        ["pool"] => None,
+        // Alone, `pool` is the name of a driver, and `admin` that of a user.
+        ["pool" | "admin"] => None,
         [first, ..] if is_command_name(first) => Some("it lacks the program's name".into()),
         _ => None,
     }
