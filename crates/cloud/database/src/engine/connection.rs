@@ -301,10 +301,9 @@ impl Connection {
                 self.release(checkout, !statements.last().is_some_and(Statement::ends_transaction));
             }
             Err(error) if error.is_failed_guard() => {
-                // SQLite has run none of the statements after the guard.
-                let has_ended = pool.dialect.engine == Engine::Postgres
-                    && statements.last().is_some_and(Statement::ends_transaction);
-                self.release(checkout, !has_ended);
+                // The transaction may still be open. SQLite runs no statement after a failed one,
+                // and none is sent to PostgreSQL once a failure is known.
+                self.release(checkout, true);
                 return Err(Error::Outdated);
             }
             Err(error) => pool.note_failure(error),
