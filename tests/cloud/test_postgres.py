@@ -193,7 +193,11 @@ def test_front_ends_work_through_pgbouncer(address, mode, pool_size):
         load.assert_nothing_is_lost()
         assert not load.errors
         assert_changes_travel(cloud.create_account(), *cloud.front_ends)
-        assert "ERROR" not in Path(server.directory, "log").read_text()
+
+        # The front ends write for the same accounts, so some guards fail. The server refuses the rest of such a transaction.
+        errors = re.findall(r"ERROR: +(.*)\n.*STATEMENT: +(\S* \S{,4})?", Path(server.directory, "log").read_text())
+        assert {it for it in errors if not it[0].startswith("current transaction is aborted")} <= {("bigint out of range", "SELECT abs(")}
+        assert len(errors) == Path(server.directory, "log").read_text().count("ERROR")
 
 
 def assert_changes_travel(account, writer, reader):
