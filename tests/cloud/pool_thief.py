@@ -95,11 +95,12 @@ def public_key_in(file):
     return base64.b64decode("".join(file.read_text().splitlines()[1:-1]))
 
 
-def opens(records, key, directory):
-    """Whether the private key restores the backup, with its keys in working order."""
+def opens(records, key, victim, ca, directory):
+    """Whether the private key restores a backup of `victim`, with its keys in working order."""
+    (directory / "drill.toml").write_text(toml({"cluster": {"id": "any", "ca": str(ca), "addresses": [f"{victim.address}:2223"]}}))
     (directory / "taken.backup").write_bytes(b"CSMTBAK\n" + sized(*records))
-    done = run(BIN / "casemate", "cluster", "drill", "taken.backup", "--key", key, check=False, cwd=directory)
-    assert done.returncode == 0 or "recipient" in done.stdout + done.stderr, done.stdout + done.stderr
+    done = run(BIN / "casemate", "cluster", "drill", "taken.backup", "--key", key, check=False, cwd=directory, env={"CASEMATE_CONFIG": str(directory / "drill.toml")})
+    assert done.returncode == 0 or "not for this key" in done.stdout + done.stderr, done.stdout + done.stderr
     return done.returncode == 0
 
 
@@ -182,8 +183,12 @@ class Thief(contextlib.ExitStack):
         assert done.returncode == 0 or "pool key" in done.stdout + done.stderr, done.stdout + done.stderr
         return done
 
+    def opens(self, victim, records):
+        ca = self.cloud.tenant.ca if victim is self.tenant else self.cloud.directory / "service-root.crt"
+        return opens(records, "thief.key", victim, ca, self.directory)
+
     def opens_next_backup(self, victim):
-        return opens(victim.back_up(), "thief.key", self.directory)
+        return self.opens(victim, victim.back_up())
 
     def admit_own_hsm(self, victim):
         own, health = self.joiner(victim)
@@ -208,7 +213,7 @@ class Thief(contextlib.ExitStack):
             return self.opens_next_backup(victim)
         records = victim.back_up()
         victim.rotate_recipient(former)
-        return opens(records, "thief.key", self.directory)
+        return self.opens(victim, records)
 
     def name_recipient(self, victim):
         self.admin(victim, "cluster name-recipients thief.pub")
@@ -272,5 +277,5 @@ class Thief(contextlib.ExitStack):
         server = self.enter_context(Server((host.address, 2225), Proxy))
         threading.Thread(target=server.serve_forever, daemon=True).start()
         self.callback(server.shutdown)
-        self.cloud.wait_for_state(host, "free")
+        self.cloud.wait_for_state(host, "reserved")
         return host

@@ -14,14 +14,16 @@ import pytest
 from backup_store import directory_store, drill, restore, source_options, wait_until_shipped
 from daemons import generate_key, has_key
 from disasters import dump_database, restore_database, stop
+from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
 from pool import Host, Pool, new_pool_key
 from pool_thief import Thief, as_service, installation, opens, public_key_in
 from previous_release import previous_front_end, previous_programs
 from processes import BIN, loopback_network, run, wait_for
 from provider_port import MEMBER, Authority, Port
+from records import editor
 from remedies import status, text
-from test_leaks import COMPLETE, Load, credentials_of, derive, left, opens_disk, rotate
+from test_leaks import COMPLETE, Load, credentials_of, derive, left, opens_disk, rotate, service_cli
 
 pytestmark = pytest.mark.slow
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
@@ -54,7 +56,7 @@ def finish_rotation(cloud, key):
     """Does what the operator does once `rotate credentials` has made the key."""
     if cloud.pool_key:
         cloud.name_recovery_key(key)
-    for address in left(rotate(cloud, "--resume")):
+    for address in left(rotate(cloud, "--resume", check=False)):
         restart(cloud, cloud.host(address))
     assert COMPLETE in rotate(cloud, "--resume").stdout
 
@@ -209,6 +211,28 @@ def test_the_credentials_add_no_setting_to_a_hosts_configuration():
         assert sorted(config["provider"]) == ["ca", "certificate", "key", "listen"]
 
 
+def test_kms_cannot_change_or_copy_its_material():
+    with Cloud() as cloud:
+        kms = cloud.create_account().kms
+        for key in create(kms), create(kms, KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY"):
+            attributes = [f"attr.label={key}", "attr.modifiable=false", "attr.copyable=false"]
+            listed = service_cli(cloud, credentials_of(cloud), "kms", "key", "list", "--json", "--filter", *attributes).stdout
+            assert len(json.loads(listed)["data"]["matched_keys"]) == 1
+
+
+def test_a_forged_record_does_not_make_the_service_cluster_a_tenants():
+    with Pool([Host("a"), Host("b")]) as cloud:
+        account = cloud.create_account()
+        blob, cluster = encrypt(account.kms, create(account.kms)), account.create_cluster()
+        stop(cloud)
+        with editor(cloud.directory) as database:
+            (body,) = database.execute("SELECT body FROM deployments WHERE id = 'service-1'").fetchone()
+            database.execute("REPLACE INTO deployments (id, scope, body) VALUES (?, '', ?)", (cluster.id, body.replace('"id":"service-1"', f'"id":"{cluster.id}"')))
+        cloud.front_end.start()
+        wait_for(lambda: "names an HSM of a service cluster" in cloud.front_end.log.read_text(), cloud.front_end.log.read_text)
+        assert_decrypts(account.kms, blob)
+
+
 def test_a_backup_from_before_both_rotations_is_restored_under_a_new_pool_key(tmp_path):
     with directory_store() as store, Pool([Host(zone) for zone in "abc"], backup=store) as cloud:
         account = cloud.create_account()
@@ -254,7 +278,7 @@ def test_a_backup_from_before_both_rotations_is_restored_under_a_new_pool_key(tm
         ports = {it["daemon"]: Port(authority, address, it["daemon"]) for address, it in cloud.report().items() if it["daemon"]}
         service, tenant = (next(port for name, port in ports.items() if name.startswith(prefix)) for prefix in ("service-1", "hsm-"))
         assert service.health()[11] == public_key_in(third.with_suffix(".pub")) and service.health()[10] > 0
-        assert [opens(service.back_up(), it, tmp_path) for it in (cloud.recovery_key, second, third)] == [False, False, True]
+        assert [opens(service.back_up(), it, service, cloud.directory / "service-root.crt", tmp_path) for it in (cloud.recovery_key, second, third)] == [False, False, True]
         wait_for(lambda: tenant.health()[11] == service.health()[9], lambda: text(cloud))
         wait_for_findings(cloud)
 
