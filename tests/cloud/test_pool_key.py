@@ -114,7 +114,7 @@ def test_the_routes_through_a_drill(thief):
                 assert not cloud.pool_key or int(capabilities, 16) == 0
             finally:
                 hold.unlink()
-            output = command.communicate(timeout=300)[0]
+                output = command.communicate(timeout=300)[0]
 
         assert_only_the_control_yields(thief, routes)
         assert command.returncode == 0 and not list(Path(parent).glob("casemate-drill*")), output
