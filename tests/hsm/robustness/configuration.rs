@@ -269,7 +269,7 @@ fn client_reports_the_cause_of_an_invalid_configuration() {
         );
     }
     std::fs::write(&file, [0xff, 0xfe, 0x00]).unwrap();
-    assert!(run(&file).contains("utf-8"));
+    assert!(run(&file).contains("neither UTF-8"));
     assert!(run(directory.path()).contains("directory"));
     assert!(run(&directory.path().join("absent.toml")).contains("absent.toml"));
     // The size of the file is limited, so an endless one fails too.
