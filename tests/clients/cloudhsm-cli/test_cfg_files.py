@@ -1,5 +1,6 @@
 """AWS's files /opt/cloudhsm/etc/cloudhsm-*.cfg, and whether they or casemate.toml name the cluster."""
 
+import re
 import shutil
 
 import pytest
@@ -174,13 +175,19 @@ def test_the_label_and_the_slot_of_casemate_toml_do_not_vanish_silently(machine,
 
 
 @pytest.mark.parametrize("tool", ["configure-pkcs11", "casemate configure"])
-def test_the_next_cluster_keeps_its_label_when_the_first_is_removed(machine, clusters, tool):
-    for name, it in clusters.items():
-        machine.run(f"{tool} add-cluster --cluster-id cluster-{name} -a {it.host} --hsm-ca-cert {it.ca}")
+def test_a_cluster_keeps_its_label_and_its_slot_while_others_come_and_go(machine, former, tool):
+    def tokens():
+        return set(re.findall(r"^Slot \d+ \((0x\w+)\).*\n +token label +: (.*)$", machine.slots(), re.MULTILINE))
 
-    machine.run(f"{tool} remove-cluster --cluster-id cluster-former")
-
-    assert ": cluster-latter\n" in machine.slots() and ": casemate\n" not in machine.slots()
+    before = set()
+    for change in "+m", "+x", "+c", "+p", "-c", "+a", "-m", "-p", "-a":
+        if change[0] == "+":
+            machine.run(f"{tool} add-cluster --cluster-id cluster-{change[1]} -a {former.host} --hsm-ca-cert {former.ca}")
+            smaller, larger = before, (before := tokens())
+        else:
+            machine.run(f"{tool} remove-cluster --cluster-id cluster-{change[1]}")
+            larger, smaller = before, (before := tokens())
+        assert smaller < larger and len(larger - smaller) == 1, change
 
 
 @pytest.mark.parametrize("line", ["cloudhsm-cli key list", "casemate cluster status", "configure-cli --log-type term"])

@@ -143,7 +143,7 @@ fn with_further(main: ConfigFile) -> Vec<Cluster> {
     });
     let files = Vec::from_iter(std::iter::once(Some(main)).chain(further));
 
-    let slot_ids = ConfigFile::slot_ids(&files);
+    let slot_ids = ConfigFile::slot_ids(&Vec::from_iter(files.iter().map(|it| it.as_ref()?.slot)));
     let cluster = |(file, slot_id): (Option<ConfigFile>, u64)| {
         file.map(|file| Cluster { token: token(&file, &main_path, slot_id), file })
     };

@@ -63,7 +63,7 @@ impl Slots {
             files.push(file.map_err(|cause| problems.push(cause.to_string())).ok());
         }
         let complete = problems.is_empty();
-        let ids = ConfigFile::slot_ids(&files);
+        let ids = ConfigFile::slot_ids(&Vec::from_iter(files.iter().map(|it| it.as_ref()?.slot)));
         let mut slots: Vec<Slot> = Vec::new();
         for (file, id) in files.into_iter().zip(ids) {
             let Some(file) = file else { continue };

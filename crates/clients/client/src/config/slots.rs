@@ -3,11 +3,11 @@
 use super::ConfigFile;
 
 impl ConfigFile {
-    /// Returns the slot id of the main file and of each further one. A file that could not be loaded is `None`, and
-    /// leaves a gap, so that the other slots keep their ids.
+    /// Returns the slot id of the main file and of each further one, from the ids that they state. Pass `None` for a
+    /// file that could not be loaded: it leaves a gap, so that the other slots keep their ids.
     #[must_use]
-    pub fn slot_ids(files: &[Option<Self>]) -> Vec<u64> {
-        assign_ids(&Vec::from_iter(files.iter().map(|file| file.as_ref()?.slot)))
+    pub fn slot_ids(stated: &[Option<u64>]) -> Vec<u64> {
+        assign_ids(stated)
     }
 }
 

@@ -7,6 +7,7 @@ mod document;
 mod ignored;
 mod openssl;
 mod settings;
+mod slots;
 
 use std::path::{Path, PathBuf};
 
@@ -20,6 +21,7 @@ pub(super) use self::cfg::set_servers;
 use self::document::Document;
 use self::openssl::OpensslConfig;
 use self::settings::Settings;
+use self::slots::Slots;
 use crate::clusters;
 use crate::context::Context;
 use crate::error::{Result, failed, usage};
@@ -135,7 +137,11 @@ impl Configure {
             Some(Change::AddCluster(settings)) => {
                 let name = required()?;
                 cfg.as_ref().map_or(Ok(()), |cfg| cfg.check_room_for(name))?;
-                save(added(&main, name)?, (&main, cfg.as_ref()), settings, id, output)?
+                let slots = Slots::of(&main);
+                let report =
+                    save(added(&main, name)?, (&main, cfg.as_ref()), settings, id, output)?;
+                slots.restore(&main)?;
+                report
             }
             Some(Change::RemoveCluster) => remove(main, cfg.as_ref(), required()?, output)?,
         };
@@ -256,11 +262,13 @@ fn remove(mut main: Document, cfg: Option<&Cfg>, id: &str, output: Output) -> Re
     let removed = find(&main, id)?.ok_or_else(|| failed(format!("{id} is not configured")))?;
     removed.ensure_replaceable()?;
 
+    let slots = Slots::of(&main);
     let is_main = removed.path == main.path;
     match (ConfigFile::further_paths(&main.path).first().filter(|_| is_main), cfg) {
         (Some(successor), _) => {
             let successor = Document::open(successor)?;
             main.adopt(&successor)?;
+            main.set("cluster", "slot", slots.id(&successor.path));
             // Otherwise the successor would get the default label, by which programs may still
             // select the removed cluster.
             if main.text("cluster", "token_label").is_none() {
@@ -284,5 +292,7 @@ fn remove(mut main: Document, cfg: Option<&Cfg>, id: &str, output: Output) -> Re
         (None, Some(cfg)) if is_main => cfg.remove_cluster(output)?,
         (None, _) => removed.retire()?,
     }
+
+    slots.restore(&main)?;
     Ok((format!("removed {id} from the configuration"), json!({ "cluster-id": id })))
 }
