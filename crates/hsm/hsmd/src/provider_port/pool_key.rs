@@ -5,7 +5,6 @@
 //! the key become members. `docs/internals/pool-key.md` has the whole argument.
 
 use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use casemate_crypto::{Hash, digest, ec, verify_spki};
@@ -13,9 +12,6 @@ use casemate_keyfile::Reader;
 use casemate_protocol::messages::JoinRequest;
 use casemate_protocol::messages::provider::{Change, Health, Stage};
 use casemate_protocol::{Error, statements};
-
-/// How much of the file of recipients is read.
-const RECIPIENTS_BYTES_MAX: u64 = 16 << 10;
 
 pub(crate) struct PoolKey {
     key: ec::PrivateKey,
@@ -68,11 +64,8 @@ impl PoolKey {
     /// Reads the fingerprints that root has named. The file is read each time, so that a rotation of the recovery key
     /// restarts no HSM. A missing file names none, and so does a line that is no fingerprint.
     pub(crate) fn named_recipients(&self) -> Vec<Vec<u8>> {
-        let mut text = String::new();
-        let file = self.recipients.as_ref().and_then(|it| File::open(it).ok());
-        if file.is_none_or(|it| it.take(RECIPIENTS_BYTES_MAX).read_to_string(&mut text).is_err()) {
-            return Vec::new();
-        }
+        let text = self.recipients.as_deref().map(casemate_keyfile::read_text);
+        let text = text.and_then(Result::ok).unwrap_or_default();
         let lines = text.lines().filter_map(|line| hex::decode(line.trim()).ok());
         lines.filter(|it| it.len() == 32).collect()
     }
