@@ -1,5 +1,5 @@
 //! Decides whether a new installation may be created. Its secrets must be safe from a thief of the
-//! disk, and its keys must outlive that disk. A *trial* is exempt from both rules.
+//! disk, its keys must outlive that disk, and a pool needs its pool key. A *trial* is exempt.
 //!
 //! `installation init` applies the rules. So does a front end that is about to set up its first
 //! service cluster, because `installation create-credentials` knows neither the host nor the store.
@@ -23,6 +23,9 @@ const JOIN_THE_GROUP: &str = "This host is sealed, but the owner of `hsms.direct
     its key: give the directory to root, or add its owner to the group casemate-cloud.";
 const NAME_A_STORE: &str = "There is no backup store, so the loss of a disk would lose every key: \
     set `backup.url`.";
+const NAME_THE_POOL_KEY: &str = "The pool has no pool key, so a thief of the credentials could \
+    take every key: give the hosts the output of `casemate-cloud pool new-key`, and set \
+    `pool.key_sha256`.";
 
 /// What keeps the credentials from a thief of the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +52,7 @@ impl Disk {
 
 /// Names everything that the installation lacks, with the remedies. Returns `None` if it lacks
 /// nothing.
-fn faults(disk: Disk, has_store: bool) -> Option<String> {
+fn faults(disk: Disk, has_store: bool, lacks_pool_key: bool) -> Option<String> {
     let disk = match disk {
         Disk::Protected => None,
         Disk::SealUnusable => Some(JOIN_THE_GROUP.into()),
@@ -58,12 +61,18 @@ fn faults(disk: Disk, has_store: bool) -> Option<String> {
         )),
     };
     let store = (!has_store).then(|| NAME_A_STORE.into());
-    disk.into_iter().chain(store).reduce(|all, next| format!("{all} {next}"))
+    let pool_key = lacks_pool_key.then(|| NAME_THE_POOL_KEY.into());
+    [disk, store, pool_key].into_iter().flatten().reduce(|all, next| format!("{all} {next}"))
+}
+
+fn faults_of(config: &Config, disk: Disk) -> Option<String> {
+    let lacks_pool_key = config.driver == DriverKind::Pool && config.hsms.pool_key_sha256.is_none();
+    faults(disk, config.backup.is_some(), lacks_pool_key)
 }
 
 /// Fails unless `installation init` may create an installation that is not a trial.
 pub fn check_init(config: &Config) -> Result<()> {
-    let Some(faults) = faults(Disk::of(config), config.backup.is_some()) else { return Ok(()) };
+    let Some(faults) = faults_of(config, Disk::of(config)) else { return Ok(()) };
     Err(Exit::Configuration.because(format!(
         "nothing was created. {faults} For an installation whose keys do not matter, pass --trial."
     )))
@@ -80,7 +89,7 @@ pub fn check_first_start(backend: &Backend) -> Result<()> {
     // In a pod, the credentials are a Secret, which the Kubernetes cluster must encrypt.
     let is_pod = config.driver == DriverKind::Kubernetes;
     let disk = if is_pod { Disk::Protected } else { Disk::of(config) };
-    match faults(disk, config.backup.is_some()) {
+    match faults_of(config, disk) {
         // A database that cannot be read is left to the health checks.
         Some(faults) if empty_database::is_new(backend).unwrap_or(false) => {
             Err(Exit::Configuration
@@ -97,14 +106,17 @@ mod tests {
     #[test]
     fn every_fault_is_named_at_once() {
         for disk in [Disk::Protected, Disk::SealUnusable, Disk::Plaintext] {
-            for has_store in [false, true] {
-                let found = faults(disk, has_store);
+            for (has_store, lacks_key) in
+                [(false, false), (false, true), (true, false), (true, true)]
+            {
+                let found = faults(disk, has_store, lacks_key);
                 let names = |remedy| found.as_ref().is_some_and(|it| it.contains(remedy));
 
-                assert_eq!(found.is_none(), disk == Disk::Protected && has_store);
+                assert_eq!(found.is_none(), disk == Disk::Protected && has_store && !lacks_key);
                 assert_eq!(names(SEAL_THE_HOST), disk == Disk::Plaintext);
                 assert_eq!(names(JOIN_THE_GROUP), disk == Disk::SealUnusable);
                 assert_eq!(names(NAME_A_STORE), !has_store);
+                assert_eq!(names(NAME_THE_POOL_KEY), lacks_key);
             }
         }
     }
