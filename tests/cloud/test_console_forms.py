@@ -118,6 +118,21 @@ def test_a_form_takes_effect_once_on_any_front_end(postgres_cloud):
     visitor.submit("keys/new", **visitor.get("keys/new").hidden("once"))
 
 
+@pytest.mark.slow
+def test_a_second_click_on_a_slow_form_creates_no_second_key(root, sqlite_cloud, tmp_path):
+    with Browser(sqlite_cloud.front_end, tmp_path) as browser:
+        browser.sign_in(root)
+        browser.driver.get(f"{browser.url}{BASE}/keys/new")
+        browser.driver.set_network_conditions(latency=3000, throughput=1 << 30)
+
+        twice = "const button = document.querySelector('main [value=create]'); setTimeout(() => button.click(), 1000); button.click()"
+        browser.driver.execute_script(twice)
+
+        browser.see("This form was already sent")
+        wait_for(lambda: root.kms.list_keys()["Keys"])
+        assert len(root.kms.list_keys()["Keys"]) == 1
+
+
 def test_a_notice_appears_only_for_its_own_operation_page_and_session(root):
     key, other, visitor = create_key(root), create_key(root), visit(root)
     location = visitor.post(f"keys/{key}", action="enable").headers["location"]
