@@ -191,7 +191,7 @@ mod tests {
         assert_eq!(check(b"new"), Err(Error::RecipientNotNamed));
 
         let [new, old] = [b"new", b"old"].map(|it| hex::encode(digest::sha256(&[it])));
-        std::fs::write(file, format!("# {old}\n\n {new}\r\n")).unwrap();
+        std::fs::write(file, format!("\u{feff}{new} \r\n\n# {old}\n")).unwrap();
         assert_eq!([check(b"new"), check(b"old")], [Ok(()), Err(Error::RecipientNotNamed)]);
     }
 
