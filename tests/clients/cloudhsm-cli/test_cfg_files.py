@@ -175,11 +175,11 @@ def test_the_label_and_the_slot_of_casemate_toml_do_not_vanish_silently(machine,
 
 
 @pytest.mark.parametrize("tool", ["configure-pkcs11", "casemate configure"])
-def test_a_cluster_keeps_its_label_and_its_slot_while_others_come_and_go(machine, former, tool):
+def test_a_cluster_keeps_its_label_and_its_slot_while_others_come_and_go(machine, clusters, tool):
     def tokens():
         return set(re.findall(r"^Slot \d+ \((0x\w+)\).*\n +token label +: (.*)$", machine.slots(), re.MULTILINE))
 
-    before = set()
+    former, before = clusters["former"], set()
     for change in "+m", "+x", "+c", "+p", "-c", "+a", "-m", "-p", "-a":
         if change[0] == "+":
             machine.run(f"{tool} add-cluster --cluster-id cluster-{change[1]} -a {former.host} --hsm-ca-cert {former.ca}")
