@@ -1,5 +1,6 @@
 """The rules for all of the console's forms: they keep their input, act once, and say what happened in their own words."""
 
+import json
 import os
 import re
 import time
@@ -13,6 +14,7 @@ from faulty_proxy import FIRST, SECOND, URL, faulty_proxy
 from installation import Cloud
 from kms_keys import create, import_material, make_due
 from processes import ROOT, wait_for
+from selenium.webdriver import Keys
 from tenant import policy
 from test_console import LISTS, TABS, create_key
 from test_console_keys import words
@@ -128,8 +130,7 @@ def test_a_second_click_on_a_slow_form_creates_no_second_key(root, sqlite_cloud,
         twice = "const button = document.querySelector('main [value=create]'); setTimeout(() => button.click(), 1000); button.click()"
         browser.driver.execute_script(twice)
 
-        browser.see("This form was already sent")
-        wait_for(lambda: root.kms.list_keys()["Keys"])
+        browser.see("The key was created.")
         assert len(root.kms.list_keys()["Keys"]) == 1
 
 
@@ -175,6 +176,49 @@ def test_a_question_names_the_thing_and_what_is_lost(root):
     ]:
         page = visitor.post(path, **form)
         assert page.find("input", name="confirm") and expected in words(page), form
+
+
+def test_a_form_asks_before_it_replaces_a_tag_or_somebody_elses_description(root):
+    key, visitor = create_key(root, Description="first"), visit(root)
+    path = f"keys/{key}"
+    base = visitor.get(path).hidden("base")
+    visitor.submit(path, action="describe", description="mine", **base)
+    root.kms.update_key_description(KeyId=key, Description="theirs")
+    assert "changed it to: theirs" in visitor.post(path, action="describe", description="mine again", **base).text
+
+    for _ in range(2):
+        visitor.submit(path, action="tag", tag_key="env", tag_value="prod")
+    assert "Change tag?" in visitor.post(path, action="tag", tag_key="env", tag_value="dev").text
+    assert root.kms.list_resource_tags(KeyId=key)["Tags"] == [{"TagKey": "env", "TagValue": "prod"}]
+    assert visitor.post(path, action="tag", tag_key="aws:x", tag_value="").find("p", **{"data-field": "tag_key"})
+
+
+@pytest.mark.slow
+def test_a_policy_that_is_sent_after_the_session_has_ended_is_kept_with_its_conflict(root, tmp_path):
+    key, user = create_key(root), root.create_user("owner")
+    root.client("iam").put_user_policy(UserName="owner", PolicyName="all", PolicyDocument=policy({"Effect": "Allow", "Action": "kms:*", "Resource": "*"}))
+    stored = root.kms.get_key_policy(KeyId=key)["Policy"]
+
+    def with_id(name):
+        return json.dumps(json.loads(stored) | {"Id": name})
+
+    def set_key(status):
+        root.client("iam").update_access_key(UserName="owner", AccessKeyId=user.credentials["AccessKeyId"], Status=status)
+
+    with Browser(root.cloud.front_end, tmp_path) as browser:
+        browser.sign_in(user)
+        browser.driver.get(f"{browser.url}{BASE}/keys/{key}/policy")
+        browser.fill(policy=with_id("mine"))
+        set_key("Inactive")
+        browser.click("Save policy")
+        browser.see("nothing was changed")
+
+        set_key("Active")
+        root.kms.put_key_policy(KeyId=key, Policy=with_id("theirs"))
+        browser.enter(user.credentials["AccessKeyId"], Keys.TAB, user.credentials["SecretAccessKey"])
+        assert browser.value("policy") == with_id("mine")
+        browser.click("Save policy")
+        assert json.loads(root.kms.get_key_policy(KeyId=key)["Policy"])["Id"] == "theirs"
 
 
 def test_an_alias_that_has_moved_is_neither_deleted_nor_taken(root):

@@ -99,7 +99,20 @@ def test_a_deletion_promises_destruction_only_if_no_region_keeps_the_material(ro
     assert ("destroyed after 30 days" in question, "will be destroyed on" in answer) == (kind == "single",) * 2
     if kind != "single":
         assert_decrypts(root.client("kms", OTHER_REGION), blob)
-        assert OTHER_REGION in question and re.search(f"{OTHER_REGION} (is|are) not affected", answer)
+        assert all(f"{OTHER_REGION} is not affected" in it for it in (question, answer))
+
+
+@pytest.mark.parametrize("kind", ["primary", "replica"])
+def test_a_region_that_is_being_deleted_is_not_called_unaffected(root, kind):
+    visitor, key = visit(root), id_of(create_key(root, kind))
+    root.client("kms", OTHER_REGION).schedule_key_deletion(KeyId=key)
+
+    questions = [visitor.post(f"keys/{key}", action=it, days=30).text for it in ("disable", "delete")]
+    visitor.submit(f"keys/{key}", action="delete", days=30, confirm="delete")
+
+    for text in *questions, visitor.get(f"keys/{key}").text:
+        assert "not affected" not in text and re.search(f"No other region .* deletion in {OTHER_REGION}", text)
+    assert ("Keys that wait for their replicas" in visitor.get("").text) == (kind == "primary")
 
 
 @pytest.mark.slow
@@ -113,10 +126,10 @@ def test_a_multi_region_key_in_a_browser(root, tmp_path):
 
         browser.driver.get(f"{browser.url}{BASE}/keys/{key}")
         browser.click("Schedule deletion")
-        browser.see("go on decrypting")
+        browser.see(f"{OTHER_REGION} is not affected")
         browser.picture("primary-deletion")
         browser.enter("delete")
-        browser.see("after the last of them is deleted")
+        browser.see("after its last replica is deleted")
         browser.picture("primary-pending")
 
         browser.driver.get(f"{browser.url}{BASE}/keys?state=PendingReplicaDeletion")

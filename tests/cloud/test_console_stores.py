@@ -172,6 +172,7 @@ def test_the_list_of_backups_follows_a_backup_that_expires():
         wait_for(lambda: len(cluster.backups()) >= 3)
         kept, expiring, *_ = (it["BackupId"] for it in sorted(cluster.backups(), key=lambda it: it["CreateTimestamp"]))
         visitor.submit("backups", action="keep", backup=kept)
+        assert "last backup" not in visitor.post("backups", action="delete", backup=kept).text
         cloud.settings["hsms"]["backup_interval_seconds"] = 86_400
 
         age_backups(cloud, 8)
@@ -179,3 +180,8 @@ def test_the_list_of_backups_follows_a_backup_that_expires():
         age_backups(cloud, 8)
         wait_for(lambda: expiring not in visitor.get("backups").text)
         assert f"{kept} Ready Never expires" in words(visitor.get("backups"))
+
+        cluster.delete()
+        for other in {it["BackupId"] for it in cluster.backups() if it["BackupState"] == "READY"} - {kept}:
+            visitor.submit("backups", action="delete", backup=other, confirm="yes")
+        assert "its keys and users are lost" in visitor.post("backups", action="delete", backup=kept).text

@@ -47,10 +47,12 @@ function placeError() {
 }
 
 // Keeps what the user has typed while another form of the page is sent, or a question is answered.
-// Passwords and the forms that forbid autocompletion are never stored.
+// Passwords are never stored. Nor is a form that forbids autocompletion, unless it was sent and has a
+// `base`: the stored value from which the edit began, and by which the server detects a conflict.
 function saveDrafts() {
-  const isKept = (field) => field.isConnected && field.type !== "password" && field.form.autocomplete !== "off";
-  const draftOf = ([key, field]) => [key, { value: field.value, checked: field.checked, isSent: field.form === submitted }];
+  const allowsDrafts = (form) => form.autocomplete !== "off" || (form === submitted && form.elements.base);
+  const isKept = (field) => field.isConnected && field.type !== "password" && allowsDrafts(field.form);
+  const draftOf = ([key, { value, checked, form }]) => [key, { value, checked, base: form.elements.base?.value, isSent: form === submitted }];
   const fields = Object.fromEntries([...edited].filter(([, field]) => isKept(field)).map(draftOf));
   sessionStorage.drafts = JSON.stringify({ path: location.pathname, fields });
 }
@@ -70,6 +72,7 @@ function restoreDrafts() {
     if (!draft || (draft.isSent && !isUnfinished)) continue;
     if (isChoice(field)) field.checked = draft.checked;
     else field.value = draft.value;
+    if (draft.base) field.form.elements.base.value = draft.base;
     edited.set(keyOf(field), field);
   }
 }

@@ -52,6 +52,7 @@ const BINARY: [&str; 4] = ["context", "message", "output", "wrapped"];
 /// The messages that need more than other names: a part of the API's text, the field and our text.
 const REWORDED: &[(&str, &str, &str)] = &[
     ("An alias with the name", "alias", "This alias already exists."),
+    ("Tags beginning with aws:", "tag_key", "A tag name must not begin with aws:."),
     ("cannot encrypt data larger", "message", ""),
     ("does not refer to a valid principal", "grantee", "The grantee is no known principal."),
     ("This is not the cluster's trust anchor", "trust_anchor", "This is not the cluster's CA."),

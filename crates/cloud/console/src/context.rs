@@ -79,7 +79,18 @@ impl<'a> Context<'a> {
         operation: &str,
         input: Value,
     ) -> Result<T> {
-        self.exchange(service, operation, input, None).await
+        self.call_in(self.region, service, operation, input).await
+    }
+
+    /// Like [`Self::call`], in another region than the page's.
+    pub(crate) async fn call_in<T: DeserializeOwned>(
+        &self,
+        region: &Region,
+        service: &'static str,
+        operation: &str,
+        input: Value,
+    ) -> Result<T> {
+        self.exchange(region, service, operation, input, None).await
     }
 
     /// Like [`Self::call`], for the change that a form asks for. It fails if the same form was
@@ -98,22 +109,24 @@ impl<'a> Context<'a> {
                            has taken effect before you repeat it.";
             return Err(Error::new(Code::ConflictException, message).with_status(409));
         }
-        self.exchange(service, operation, input, replaced).await
+        self.exchange(self.region, service, operation, input, replaced).await
     }
 
     async fn exchange<T: DeserializeOwned>(
         &self,
+        region: &Region,
         service: &'static str,
         operation: &str,
         input: Value,
         replaced: Option<&str>,
     ) -> Result<T> {
-        let output = Box::pin(self.send(service, operation, input, replaced)).await?;
+        let output = Box::pin(self.send(region, service, operation, input, replaced)).await?;
         serde_json::from_slice(&output).map_err(Error::internal)
     }
 
     async fn send(
         &self,
+        region: &Region,
         service: &'static str,
         operation: &str,
         mut input: Value,
@@ -130,7 +143,7 @@ impl<'a> Context<'a> {
         let origin = Origin::new(source_ip, user_agent, secure);
         let origin = Origin { console: true, replaced, ..origin };
 
-        let call = Call::new(operation, self.region, &self.caller, &origin, input);
+        let call = Call::new(operation, region, &self.caller, &origin, input);
         self.services.call(service, &call).await
     }
 

@@ -131,6 +131,8 @@ impl Console {
 
 fn to_sign_in(request: &Request<'_>, path: &str) -> Response {
     let next = request.uri.path_and_query().filter(|_| !["", "sign-out"].contains(&path));
-    let query = next.map(|next| format!("?{}", fields::encode([("next", next.as_str())])));
+    let unsent = request.is_post.then_some(("unsent", "yes"));
+    let pairs = |next| [("next", next)].into_iter().chain(unsent);
+    let query = next.map(|next| format!("?{}", fields::encode(pairs(next.as_str()))));
     redirect(&format!("/console/sign-in{}", query.unwrap_or_default()))
 }

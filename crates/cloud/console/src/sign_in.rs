@@ -26,6 +26,8 @@ struct Form<'a> {
     /// form at a different address.
     action: String,
     error: Option<&'a Error>,
+    /// Whether the visitor comes from a form that was sent after the session had ended.
+    has_unsent_form: bool,
 }
 
 fn show_form(shared: &Shared, request: &Request<'_>, error: Option<&Error>) -> Result<Response> {
@@ -42,6 +44,7 @@ fn show_form(shared: &Shared, request: &Request<'_>, error: Option<&Error>) -> R
         role: &wanted_role(request),
         action: format!("/console/sign-in?{}", fields::encode([("next", next)])),
         error,
+        has_unsent_form: request.query.optional("unsent").is_some(),
     };
 
     let page = response::html(error.map_or(200, response::status_of), &form)?;

@@ -12,6 +12,9 @@ use crate::action::{Action, Stake, unknown_action};
 use crate::context::{CLOUDHSM, Context, Pager};
 use crate::format::{State, Time};
 
+const LAST: &str = "This is the cluster's last backup in this region. Unless the cluster has HSMs, \
+    its keys and users are lost with it.";
+
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Backups {
@@ -61,7 +64,14 @@ async fn confirm(
 
     let cluster = clusters::name(cx, &backup.cluster_id).await;
     let subject = format!("{id} of {cluster}, from {}", backup.create_timestamp);
-    action.confirm(verb, &subject, consequence).risking(Stake::KeyStore(backup.cluster_id))
+
+    let filters = json!({ "clusterIds": [backup.cluster_id], "states": ["READY"] });
+    let input = json!({ "Filters": filters, "MaxResults": 2 });
+    let ready = cx.call::<Backups>(CLOUDHSM, "DescribeBackups", input).await;
+    let is_last = ready.is_ok_and(|it| it.backups.iter().all(|it| it.backup_id == id));
+    let consequence = if is_last { format!("{LAST} {consequence}") } else { consequence.into() };
+
+    action.confirm(verb, &subject, &consequence).risking(Stake::KeyStore(backup.cluster_id))
 }
 
 pub(super) async fn action(cx: &Context<'_>) -> Result<Action> {

@@ -27,6 +27,21 @@ const EXISTING: [&str; 7] = [
     "DEGRADED",
 ];
 const URGENT_DAYS: i64 = 3;
+/// The states that need attention although nothing falls due, each with its label, name and text.
+const STATES_WITHOUT_DATE: [[&str; 4]; 2] = [
+    [
+        "PendingImport",
+        "Pending import",
+        "Keys without material",
+        "Their material has expired, was deleted, or has not been imported yet.",
+    ],
+    [
+        "PendingReplicaDeletion",
+        "Pending deletion",
+        "Keys that wait for their replicas",
+        "Their waiting period begins when their last replica is deleted.",
+    ],
+];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -115,14 +130,9 @@ impl Item {
         }
     }
 
-    fn of_missing_material() -> Self {
-        Self {
-            is_urgent: false,
-            label: "Pending import",
-            name: "Keys without material".into(),
-            path: "keys?state=PendingImport".into(),
-            text: "Their material has expired, was deleted, or has not been imported yet.".into(),
-        }
+    fn of_state([state, label, name, text]: [&'static str; 4]) -> Self {
+        let path = format!("keys?state={state}");
+        Self { is_urgent: false, label, name: name.into(), path, text: text.into() }
     }
 
     fn of_store(store: &Store) -> Option<Self> {
@@ -244,13 +254,13 @@ pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
         page.more_keys
             .extend(expiries.truncated.then_some(("Expiring", "whose material expires")));
 
-        let input = json!({ "Query": "", "State": "PendingImport" });
-        match cx.call::<Value>(KMS, "SearchKeys", input).await {
-            Ok(found) => {
-                page.items.extend(found["Keys"].get(0).map(|_| Item::of_missing_material()));
+        for row @ [state, _, name, _] in STATES_WITHOUT_DATE {
+            match cx.call::<Value>(KMS, "SearchKeys", json!({ "Query": "", "State": state })).await
+            {
+                Ok(found) => page.items.extend(found["Keys"].get(0).map(|_| Item::of_state(row))),
+                Err(error) if is_denial(&error) => {}
+                Err(error) => page.failures.push((name, error)),
             }
-            Err(error) if is_denial(&error) => {}
-            Err(error) => page.failures.push(("Imported material", error)),
         }
 
         let input = json!({ "Marker": cx.marker() });

@@ -11,7 +11,7 @@ use super::aliases::{self, Aliases};
 use super::content::Content;
 use super::key_metadata::Key;
 use super::usage::Usage;
-use super::{access, grants, import, policy, rotation, trial};
+use super::{access, grants, import, other_regions, policy, rotation, trial};
 use crate::action::{Action, Stake, unknown_action};
 use crate::context::{Context, KMS};
 use crate::format;
@@ -61,6 +61,8 @@ struct Page<'a> {
     /// For each tab: whether it is selected, its path and its title.
     tabs: Vec<(bool, &'a str, &'a str)>,
     tab: &'a Content,
+    /// Whether a key that is being deleted still works in another region.
+    elsewhere: String,
 }
 
 #[derive(Deserialize)]
@@ -90,6 +92,8 @@ struct Overview<'a> {
     aliases: &'a Result<Aliases>,
     tags: Result<Tags>,
     usage: Usage,
+    /// A digest of the description from which the user started.
+    base: &'a str,
 }
 
 pub(super) async fn show(
@@ -106,7 +110,9 @@ pub(super) async fn show(
         Tab::Overview => {
             let tags = cx.call(KMS, "ListResourceTags", json!({ "KeyId": id })).await;
             let usage = Usage::read(cx, id, cx.query.text("period")).await;
-            Content::new("Overview", &Overview { cx, key, aliases, tags, usage })
+            let stored = policy::digest(&key.description);
+            let base = cx.typed("base", &stored);
+            Content::new("Overview", &Overview { cx, key, aliases, tags, usage, base })
         }
         Tab::Access => access::show(cx, key).await,
         Tab::Policy => policy::show(cx, key, reply).await,
@@ -122,8 +128,9 @@ pub(super) async fn show(
     let tabs = TABS.into_iter().filter(|(tab, ..)| tab.exists_for(key));
     let tabs = tabs.map(|(tab, path, title)| (tab == current, path, title)).collect();
 
-    let page =
-        Content::new(&format!("{} · {title}", tab.title), &Page { cx, key, title, tabs, tab })?;
+    let elsewhere = if key.is_deleting() { other_regions::describe(cx, key).await } else { None };
+    let page = Page { cx, key, title, tabs, tab, elsewhere: elsewhere.unwrap_or_default() };
+    let page = Content::new(&format!("{} · {title}", tab.title), &page)?;
     Ok(Content { status: tab.status, ..page })
 }
 
@@ -133,37 +140,73 @@ pub(super) async fn public_key(cx: &Context<'_>, id: &str) -> Result<Response> {
     Ok(response::download(&format!("{id}.pem"), "application/x-pem-file", pem))
 }
 
-/// Explains what scheduling the key's deletion will do. `key` is `None` if the caller may not
-/// describe the key.
-fn effect_of_deletion(key: Option<&Key>, days: impl Display) -> String {
-    let others = key.map(Key::other_regions).unwrap_or_default();
-    let effect = match key.map(|it| (others.is_empty(), it.is_primary())) {
-        None => format!(
+/// Explains what scheduling the key's deletion will do.
+async fn effect_of_deletion(cx: &Context<'_>, id: &str, days: impl Display) -> String {
+    let effect = match Key::describe(cx, id).await {
+        Err(_) => format!(
             "The key stops working in this region now. Unless it is also in other regions, it is \
              destroyed after {days} days, and nothing that it encrypted can be decrypted."
         ),
-        Some((false, true)) => format!(
-            "It stops working in this region now. Its replicas in {others} go on decrypting and signing. \
-             Its waiting period of {days} days begins only when the last of them is deleted."
-        ),
-        Some((false, false)) => format!(
-            "This replica stops working now and is deleted after {days} days. The same key in \
-             {others} can still decrypt all that it encrypted."
-        ),
-        Some((true, _)) => format!(
-            "The key stops working now and is destroyed after {days} days. From then on, nothing that \
-             it encrypted can be decrypted."
-        ),
+        Ok(key) => match other_regions::describe(cx, &key).await {
+            Some(elsewhere) if key.is_primary() => format!(
+                "It stops working in this region now. {elsewhere} Its waiting period of {days} days \
+                 begins only when its last replica is deleted."
+            ),
+            Some(elsewhere) => {
+                format!(
+                    "This replica stops working now and is deleted after {days} days. {elsewhere}"
+                )
+            }
+            None => format!(
+                "The key stops working now and is destroyed after {days} days. From then on, nothing \
+                 that it encrypted can be decrypted."
+            ),
+        },
     };
-    effect + " Until then you can cancel the deletion."
+    effect + " You can cancel the deletion until the waiting period ends."
 }
 
-fn effect_of_disabling(key: Option<&Key>) -> String {
+async fn effect_of_disabling(cx: &Context<'_>, id: &str) -> String {
     let effect = "Every cryptographic operation with this key fails until you enable it again.";
-    match key.map(Key::other_regions).filter(|it| !it.is_empty()) {
-        Some(others) => format!("{effect} The same key in {others} is not affected."),
+    let Ok(key) = Key::describe(cx, id).await else { return effect.into() };
+    match other_regions::describe(cx, &key).await {
+        Some(elsewhere) => format!("{effect} {elsewhere}"),
         None => effect.into(),
     }
+}
+
+/// Saves the description, and asks first if someone else has changed it since the form was shown.
+async fn describing(cx: &Context<'_>, id: &str) -> Action {
+    let input = json!({ "KeyId": id, "Description": cx.form.lines("description") });
+    let action = Action::new(KMS, "UpdateKeyDescription", input);
+    let Ok(key) = Key::describe(cx, id).await else { return action };
+    if cx.form.optional("base").is_none_or(|base| base == policy::digest(&key.description)) {
+        return action;
+    }
+
+    let consequence = format!("Someone has meanwhile changed it to: {}", key.description);
+    action.confirm("Replace description", &aliases::key_name(cx, id).await, &consequence)
+}
+
+/// Sets a tag, and asks first if that replaces its value.
+async fn tagging(cx: &Context<'_>, id: &str) -> Action {
+    let (name, value) = (cx.form.text("tag_key"), cx.form.text("tag_value"));
+    let tags = json!([{ "TagKey": name, "TagValue": value }]);
+    let action = Action::new(KMS, "TagResource", json!({ "KeyId": id, "Tags": tags }));
+
+    let stored = cx.call::<Tags>(KMS, "ListResourceTags", json!({ "KeyId": id })).await;
+    let mut stored = stored.into_iter().flat_map(|it| it.tags);
+    let Some(old) = stored.find(|it| it.tag_key == name && it.tag_value != value) else {
+        return action;
+    };
+
+    let consequence = format!(
+        "Its value changes from \"{}\" to \"{value}\". Policies that allow or deny access by the \
+         former value no longer apply to the key {}.",
+        old.tag_value,
+        aliases::key_name(cx, id).await
+    );
+    action.confirm("Change tag", name, &consequence)
 }
 
 pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
@@ -173,19 +216,13 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
     let stake = Stake::Key(id.into());
 
     Ok(match form.text("action") {
-        "describe" => {
-            let input = json!({ "KeyId": id, "Description": form.lines("description") });
-            Action::new(KMS, "UpdateKeyDescription", input)
-        }
+        "describe" => describing(cx, id).await,
         "add-alias" => {
             Action::new(KMS, "CreateAlias", json!({ "AliasName": name, "TargetKeyId": id }))
         }
         "move-alias" => return aliases::moving(cx, &name, id).await,
         "delete-alias" => return aliases::action(cx, id).await,
-        "tag" => {
-            let tag = json!({ "TagKey": form.text("tag_key"), "TagValue": form.text("tag_value") });
-            Action::new(KMS, "TagResource", json!({ "KeyId": id, "Tags": [tag] }))
-        }
+        "tag" => tagging(cx, id).await,
         "untag" => {
             let input = json!({ "KeyId": id, "TagKeys": [form.verbatim("tag")] });
             let consequence = format!(
@@ -200,14 +237,14 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
         }
         "enable" => call("EnableKey"),
         "disable" => {
-            let consequence = effect_of_disabling(Key::describe(cx, id).await.ok().as_ref());
+            let consequence = effect_of_disabling(cx, id).await;
             let subject = aliases::key_name(cx, id).await;
             call("DisableKey").confirm("Disable key", &subject, &consequence).risking(stake)
         }
         "delete" => {
             let days = form.days()?;
             let input = json!({ "KeyId": id, "PendingWindowInDays": days });
-            let consequence = effect_of_deletion(Key::describe(cx, id).await.ok().as_ref(), days);
+            let consequence = effect_of_deletion(cx, id, days).await;
             let action = Action::new(KMS, "ScheduleKeyDeletion", input);
             let subject = aliases::key_name(cx, id).await;
             action

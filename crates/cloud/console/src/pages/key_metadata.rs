@@ -106,12 +106,16 @@ impl Key {
         self.multi_region_configuration.as_ref().is_none_or(|it| it.primary_key.arn == self.arn)
     }
 
-    /// Lists the other regions of a multi-region key, separated by commas.
-    pub(super) fn other_regions(&self) -> String {
+    /// The other regions of a multi-region key.
+    pub(super) fn regions_elsewhere(&self) -> Vec<&str> {
         let regions = self.multi_region_configuration.iter();
         let members = regions.flat_map(|it| [&it.primary_key].into_iter().chain(&it.replica_keys));
         Vec::from_iter(members.filter(|it| it.arn != self.arn).map(|it| it.region.as_str()))
-            .join(", ")
+    }
+
+    /// Lists those regions, separated by commas.
+    pub(super) fn other_regions(&self) -> String {
+        self.regions_elsewhere().join(", ")
     }
 
     pub(super) fn is_imported(&self) -> bool {

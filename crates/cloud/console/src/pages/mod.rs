@@ -26,6 +26,7 @@ mod keys;
 mod materials;
 mod members;
 mod orphans;
+mod other_regions;
 mod permissions;
 mod policy;
 mod role;

@@ -47,7 +47,7 @@ impl Editor<'_> {
     }
 }
 
-fn digest(text: &str) -> String {
+pub(super) fn digest(text: &str) -> String {
     hex::encode(sha256(&[text.as_bytes()]))
 }
 
