@@ -1,3 +1,13 @@
+# Any module's result can carry facts, which would override the inventory: for example, with the path of a file that the machine then gets.
+# A playbook cannot change this setting. No task before this one may run on a machine.
+- name: Refuse to let the machines set variables
+  ansible.builtin.assert:
+    that: not lookup('ansible.builtin.config', 'INJECT_FACTS_AS_VARS', on_missing='skip')
+    fail_msg: >-
+      Ansible lets each machine override the inventory, so root on one of them could read your files.
+      Put `inject_facts_as_vars = false` under [defaults] in ansible.cfg, or set ANSIBLE_INJECT_FACT_VARS=false.
+    quiet: true
+
 # A second survey in one run would take the facts of the first for the inventory's variables.
 - name: Check the variables
   ansible.builtin.import_tasks: faults.yml
@@ -32,8 +42,7 @@
     casemate_pool: "{{ groups.casemate | casemate_pool(hostvars, casemate_appliances) }}"
     casemate_present: "{{ groups.casemate | reject('eq', casemate_revoked) | list }}"
     casemate_front_ends: "{{ casemate_front_end_names }}"
-    # A machine can return facts that override its variables, so only the first survey says who may have the pool key.
-    casemate_holders: "{{ casemate_holders | default(groups.casemate | casemate_hsm_machines(hostvars)) }}"
+    casemate_holders: "{{ groups.casemate | casemate_hsm_machines(hostvars) }}"
     casemate_is_front_end: "{{ casemate_front_end | bool }}"
     casemate_addresses: "{{ casemate_front_end_names | map('extract', hostvars) | map('casemate_address') | sort }}"
     casemate_own_address: "{{ hostvars[inventory_hostname] | casemate_address }}"
