@@ -12,6 +12,8 @@ from typing import Any
 from ansible.errors import AnsibleActionFail
 from ansible.plugins.action import ActionBase
 
+SUFFIXES = (".key", ".signer")
+
 
 def keep(file: Path, key: bytes) -> None:
     if file.exists() and file.read_bytes() != key:
@@ -35,8 +37,11 @@ class ActionModule(ActionBase):
             return result
 
         # A pending key belongs to a rotation that was killed, and gets its name when that continues.
-        found = remote("find", paths=self._task.args["source"], patterns="*.key,*.signer", excludes="*.pending*")["files"]
+        found = remote("find", paths=self._task.args["source"], patterns=",".join(f"*{it}" for it in SUFFIXES), excludes="*.pending*")["files"]
         for path in (it["path"] for it in found):
+            # The machine chooses the name, and the destination also has the CAs that every machine will trust.
+            if not path.endswith(SUFFIXES):
+                raise AnsibleActionFail("the machine has offered a file that is no recovery key")
             # A formatted string has the plain type that pathlib needs.
             keep(Path(f"{self._task.args['destination']}/{os.path.basename(path)}"), base64.b64decode(remote("slurp", src=path)["content"]))
             remote("file", path=path, state="absent")
