@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, await_redundancy, cloud, pool, redundant, serving
-from ansible.module_utils.casemate_pool import is_plain_host, restart_order
+from ansible.module_utils.casemate_pool import is_plain_host, restart_order, resumption_fault
 from ansible.module_utils.casemate_secrets import write_secret
 from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve
 
@@ -43,11 +43,8 @@ class Host:
         self.unit.control("restart")
 
     def check_resumed(self, pool_key: str = "") -> None:
-        report = pool()[self.address]
-        if report["state"] in ("stopped", "unusable") and not report.get("set_aside"):
-            raise StepError(f"{self.address} is {report['state']} after its restart: {report['fault']}")
-        if pool_key and report["pool_key"] != pool_key:
-            raise StepError(f"{self.address} has not loaded the pool key. Check that no local unit overrides its ExecStart.")
+        if fault := resumption_fault(pool()[self.address], pool_key):
+            raise StepError(fault)
 
     def is_outdated(self, has_daemon: bool) -> bool:
         """A new program restarts only an empty host, because the reconciler upgrades the others."""

@@ -37,6 +37,19 @@ def restart_order(hosts: list[dict[str, Any]], fingerprint: str, absent: list[st
     return [{"address": it["address"], "has_daemon": bool(it["daemon"])} for it in sorted(stale, key=lambda it: bool(it["daemon"]) == is_migration)]
 
 
+def resumption_fault(host: dict[str, Any], fingerprint: str) -> str:
+    """Why a host is not back from its restart, with this pool key if there is one.
+
+    The front ends name a new key last. Until then, a free host that has it is unusable, but has no fault.
+    """
+    is_down = host["state"] == "stopped" or host["state"] == "unusable" and host["fault"]
+    if is_down and not host.get("set_aside"):
+        return f"{host['address']} is {host['state']} after its restart: {host['fault']}"
+    if fingerprint and host["pool_key"] != fingerprint:
+        return f"{host['address']} has not loaded the pool key. Check that no local unit overrides its ExecStart."
+    return ""
+
+
 def restart_faults(state: dict[str, Any], absent: list[str]) -> list[str]:
     """Why no further member may restart. Unlike full redundancy, this can hold while a machine is lost, or while a repair waits for the new key."""
     hosts = [it for it in state.get("hosts", []) if not it["attested"] and it["address"] not in absent]

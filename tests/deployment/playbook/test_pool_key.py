@@ -13,7 +13,7 @@ import pytest
 ANSIBLE = Path(__file__).resolve().parents[3] / "packaging/ansible"
 sys.path[:0] = [str(ANSIBLE / "filter_plugins"), str(ANSIBLE / "module_utils")]
 from casemate_key_choices import plan, recipient
-from casemate_pool import is_plain_host, restart_faults, restart_order, watch_faults, with_pool_key
+from casemate_pool import is_plain_host, restart_faults, restart_order, resumption_fault, watch_faults, with_pool_key
 
 NAMES = ["a", "b", "c"]
 EMPTY = {"pool_key": "", "named_pool_key": "", "is_pool_key_exposed": False, "recipient": "", "hosts": [], "listed_hosts": []}
@@ -201,3 +201,11 @@ def test_a_migration_needs_a_watch_that_has_run_and_found_nothing():
 
     assert faults({"time": 1}, "pool_key_unset") == []
     assert faults(None) and faults({"time": 1}, "service_cluster_changed") and faults({"time": 1}, "service_cluster_unchecked")
+
+
+def test_a_free_host_has_resumed_before_the_front_ends_name_its_key():
+    free = {"address": "a", "state": "unusable", "fault": None, "pool_key": "new"}
+    assert resumption_fault(free, "new") == ""
+    assert "has not loaded the pool key" in resumption_fault(free | {"pool_key": "old"}, "new")
+    assert resumption_fault(free | {"fault": "no answer"}, "new") == "a is unusable after its restart: no answer"
+    assert "is stopped" in resumption_fault(free | {"state": "stopped"}, "new")
