@@ -192,7 +192,7 @@ def test_a_change_that_is_undone_or_that_stops_the_check_is_found(tmp_path):
             wait_for_cause(cloud, f"{change} by admin")
 
         intruder("user change-password --username admin --role admin --password", PASSWORD)
-        wait_for_cause(cloud, "changed the password of `admin`", UNCHECKED)
+        wait_for_cause(cloud, "changed the password of the admin", UNCHECKED)
         assert finding(cloud, "service_admin_refused")["severity"] == "critical"
         before = credentials_of(cloud)
         assert "nothing was changed: someone has changed the password" in rotate(cloud, check=False).stderr and credentials_of(cloud) == before
@@ -204,7 +204,7 @@ def test_a_change_that_is_undone_or_that_stops_the_check_is_found(tmp_path):
         wait_until_signed(("delete-user", "admin:eve"), ("delete-user", "crypto-user:kms"), ("change-password", "admin:admin"))
 
         intruder.register("admin", "change-mfa token-sign --username admin --role admin")
-        wait_for_cause(cloud, "registered a second factor for `admin`", UNCHECKED)
+        wait_for_cause(cloud, "registered a second factor for the admin", UNCHECKED)
 
 
 def test_an_upgrade_accepts_nothing_and_an_acceptance_covers_only_what_it_names(tmp_path):
