@@ -48,8 +48,9 @@ def test_a_lack_of_files_comes_first_and_restarts_no_hsm():
                 source = f"127.{cloud.network}.2.{1 + number % 200}", 0
                 clients.enter_context(socket.create_connection((host, int(port)), 5, source))
             wait_for_text(cloud, "cannot read its credentials")
-            report = text(cloud)
-            assert "First: The front end has run out of open files." in report and "Put the file back" not in report, report
+            # After each answer, the API's listener competes for the file that was closed.
+            for report in (text(cloud) for _ in range(10)):
+                assert "First: The front end has run out of open files." in report and "Put the file back" not in report, report
             assert "Effect: The front end cannot read its credentials" in report
 
         wait_for(lambda: "run out of" not in text(cloud) or time.sleep(1), lambda: text(cloud))

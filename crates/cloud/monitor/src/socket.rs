@@ -21,6 +21,9 @@ use crate::monitor::Monitor;
 const LOG_TARGET: &str = "casemate_cloud::health::socket";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: u64 = 16 << 20;
+/// The files that are held back for `status`. It matters most when the front end has run out of
+/// them, and the API's listener then takes any that is closed.
+const SPARE_FILES: usize = 8;
 
 fn address(listen: SocketAddr) -> io::Result<net::SocketAddr> {
     net::SocketAddr::from_abstract_name(format!("casemate-cloud/{listen}"))
@@ -38,6 +41,12 @@ fn check_peer(stream: &UnixStream, also: Option<u32>) -> io::Result<()> {
     )))
 }
 
+/// Opens as many of the missing spare files as the process's limit allows.
+fn hold_spares(listener: &UnixListener, spares: &mut Vec<UnixListener>) {
+    let missing = spares.len()..SPARE_FILES;
+    spares.extend(missing.map_while(|_| listener.try_clone().ok()));
+}
+
 /// Starts a thread that answers `status`.
 pub fn serve(listen: SocketAddr, monitor: Arc<Monitor>) -> io::Result<()> {
     let listener = UnixListener::bind_addr(&address(listen)?)?;
@@ -48,7 +57,16 @@ pub fn serve(listen: SocketAddr, monitor: Arc<Monitor>) -> io::Result<()> {
     };
 
     let thread = std::thread::Builder::new().name("status".into()).spawn(move || {
+        let mut spares = Vec::new();
+        hold_spares(&listener, &mut spares);
+
         for stream in listener.incoming() {
+            match stream {
+                Ok(_) => hold_spares(&listener, &mut spares),
+                Err(_) if spares.pop().is_some() => continue,
+                Err(_) => {}
+            }
+
             if let Err(error) = stream.and_then(&answer) {
                 tracing::debug!(target: LOG_TARGET, %error, "cannot answer a status request");
                 std::thread::sleep(Duration::from_millis(50));
