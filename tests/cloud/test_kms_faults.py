@@ -14,6 +14,7 @@ from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
 from postgres import Postgres
 from processes import wait_for
+from remedies import wait_for_text
 
 
 class Worker:
@@ -101,6 +102,8 @@ def test_an_rsa_key_may_take_longer_than_other_calls():
     """The search for primes has no bound, and can take a busy HSM many seconds. A pause stands for that."""
     with Cloud() as cloud, ThreadPoolExecutor(1) as pool:
         kms = cloud.create_account().kms
+        # The journal's entry for the account evicts its access key, whose secret only an HSM can decrypt again.
+        wait_for_text(cloud, "complete; 0 keys, 1 credentials")
         key = create(kms)
         encrypt(kms, key)
         with frozen(instances(cloud)):
