@@ -5,16 +5,17 @@ import contextlib
 import os
 import signal
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 from daemons import frozen, instance, instances, lose, pid
+from disasters import query
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
 from postgres import Postgres
 from processes import wait_for
-from remedies import wait_for_text
 
 
 class Worker:
@@ -102,8 +103,11 @@ def test_an_rsa_key_may_take_longer_than_other_calls():
     """The search for primes has no bound, and can take a busy HSM many seconds. A pause stands for that."""
     with Cloud() as cloud, ThreadPoolExecutor(1) as pool:
         kms = cloud.create_account().kms
-        # The journal's entry for the account evicts its access key, whose secret only an HSM can decrypt again.
-        wait_for_text(cloud, "complete; 0 keys, 1 credentials")
+        # The access key is evicted once more when the journal numbers it, and only an HSM can decrypt its secret again.
+        wait_for(lambda: not query(cloud, "SELECT 1 FROM unsealed"))
+        numbered = time.monotonic()
+        wait_for(lambda: time.monotonic() - numbered > cloud.front_end.metrics()["cache_staleness_seconds"])
+
         key = create(kms)
         encrypt(kms, key)
         with frozen(instances(cloud)):

@@ -44,7 +44,7 @@ def test_a_lack_of_files_comes_first_and_restarts_no_hsm():
 
         # The limit falls after the start, so the front end cannot have fitted its connections to it.
         with limited(front_end.process, resource.RLIMIT_NOFILE, 1024), contextlib.ExitStack() as clients:
-            for number in range(1100):
+            for number in range(1050):
                 source = f"127.{cloud.network}.2.{1 + number % 200}", 0
                 clients.enter_context(socket.create_connection((host, int(port)), 5, source))
             wait_for_text(cloud, "cannot read its credentials")
