@@ -58,12 +58,13 @@ class BadInputTest {
     int refused = 0;
     for (int i = 0; i < 200; i++) {
       try {
-        assertNotNull(
-            i % 4 == 0
-                ? factory.generatePrivate(
-                    new PKCS8EncodedKeySpec(mutate(pair.getPrivate().getEncoded())))
-                : factory.generatePublic(
-                    new X509EncodedKeySpec(mutate(pair.getPublic().getEncoded()))));
+        if (i % 4 == 0) {
+          byte[] encoded = mutate(pair.getPrivate().getEncoded());
+          assertNotNull(factory.generatePrivate(new PKCS8EncodedKeySpec(encoded)));
+        } else {
+          byte[] encoded = mutate(pair.getPublic().getEncoded());
+          assertNotNull(factory.generatePublic(new X509EncodedKeySpec(encoded)));
+        }
       } catch (InvalidKeySpecException e) {
         refused++;
       }

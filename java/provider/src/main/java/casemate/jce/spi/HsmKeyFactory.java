@@ -65,9 +65,11 @@ final class HsmKeyFactory extends KeyFactorySpi {
       return type.cast(spec);
     }
     KeyFactory software = KeyEncoding.softwareFactory(algorithm);
-    return software.getKeySpec(
-        key instanceof PublicKey ? software.generatePublic(spec) : software.generatePrivate(spec),
-        type);
+    // A conditional expression would have the type AsymmetricKey, which JDK 17 and 21 lack.
+    if (key instanceof PublicKey) {
+      return software.getKeySpec(software.generatePublic(spec), type);
+    }
+    return software.getKeySpec(software.generatePrivate(spec), type);
   }
 
   @Override
