@@ -106,10 +106,10 @@ pub const fn framed_len(length: usize) -> usize {
     length.saturating_add(frames.saturating_mul(HEADER_BYTES))
 }
 
-/// Like [`write`], but encodes the message straight into `out`, which does not grow if it has space for [`framed_len`].
+/// Like [`write()`], but encodes the message straight into `out`, which does not grow if it has space for [`framed_len`].
 ///
 /// # Errors
-/// As [`write`].
+/// As [`write()`].
 pub fn encode(out: &mut Vec<u8>, sequence: u64, message: &impl Message) -> Result<(), Error> {
     let length = message.encoded_len();
     if length > limits::MESSAGE_BYTES_MAX {

@@ -1,7 +1,7 @@
 //! AWS's configuration files, and the one rule by which a client and its configure tool choose one.
 //!
 //! A client's `.cfg` is its whole cluster configuration once it names a server, and its tool edits
-//! only that file. Under an [`Exclusion`], both use `casemate.toml` instead.
+//! only that file. Under an `Exclusion`, both use `casemate.toml` instead.
 
 mod edit;
 mod format;
