@@ -35,6 +35,44 @@ def test_a_signed_request_can_be_forwarded_as_vault_does(owner: Account) -> None
     assert owner.sts.get_caller_identity()["ResponseMetadata"]["HTTPHeaders"]["content-type"] == "text/xml"
 
 
+def test_a_session_that_is_too_long_is_refused_in_the_words_that_sign_in_tools_expect(owner: Account) -> None:
+    trust = policy({"Principal": {"AWS": owner.id}, "Action": "sts:AssumeRole"})
+    role = owner.iam.create_role(RoleName="long", AssumeRolePolicyDocument=trust, MaxSessionDuration=7200)["Role"]
+    owner.iam.put_role_policy(RoleName="long", PolicyName="all", PolicyDocument=policy(EVERYTHING))
+    user, request = owner.create_user("person", EVERYTHING), {"RoleArn": role["Arn"], "RoleSessionName": "job"}
+
+    session = owner.using(user.sts.assume_role(**request, DurationSeconds=7200)["Credentials"])
+    session.sts.assume_role(**request, DurationSeconds=3600)
+    for caller, seconds, words in [
+        (user, 7201, "DurationSeconds exceeds the MaxSessionDuration set for this role"),
+        (session, 3601, "DurationSeconds exceeds the 1 hour session limit for roles assumed by role chaining"),
+        (user, 43201, "43200"),
+    ]:
+        with refused("ValidationError", words):
+            caller.sts.assume_role(**request, DurationSeconds=seconds)
+
+
+def test_inventory_tools_read_the_summary_and_can_skip_the_rest(owner: Account) -> None:
+    iam, auditor = owner.iam, owner.create_user("auditor")
+    with refused("AccessDenied"):
+        auditor.iam.get_account_summary()
+    iam.attach_user_policy(UserName="auditor", PolicyArn="arn:aws:iam::aws:policy/SecurityAudit")
+    iam.create_policy(PolicyName="unused", PolicyDocument=policy(EVERYTHING))
+    iam.create_instance_profile(InstanceProfileName="web")
+    for name in "ab":
+        iam.create_role(RoleName=name, AssumeRolePolicyDocument=TRUST)
+
+    summary = auditor.iam.get_account_summary()["SummaryMap"]
+    assert set(summary) == set(iam.meta.service_model.shape_for("summaryKeyType").enum)
+    counts = {"Users": 1, "Groups": 0, "Roles": 2, "Policies": 1, "PolicyVersionsInUse": 1, "InstanceProfiles": 1, "Providers": 0}
+    assert summary.items() >= (counts | {"AccountAccessKeysPresent": 1, "AccountMFAEnabled": 0, "UsersQuota": 1000}).items()
+
+    with refused("NoSuchEntity", "Password Policy"):
+        auditor.iam.get_account_password_policy()
+    with refused("AccessDenied", "does not record"):
+        iam.generate_service_last_accessed_details(Arn=auditor.identity[0])
+
+
 def test_an_instance_profile_holds_one_role(account: Account, other_account: Account) -> None:
     iam, web = account.iam, {"InstanceProfileName": "web"}
     for name in "app", "other":

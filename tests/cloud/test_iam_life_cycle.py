@@ -74,6 +74,8 @@ def test_a_user_has_no_other_credentials_to_delete(owner):
         ("list_service_specific_credentials", name, "ServiceSpecificCredentials"),
         ("list_virtual_mfa_devices", {}, "VirtualMFADevices"),
         ("list_account_aliases", {}, "AccountAliases"),
+        ("list_saml_providers", {}, "SAMLProviderList"),
+        ("list_server_certificates", {}, "ServerCertificateMetadataList"),
     ]:
         assert getattr(iam, operation)(**request)[member] == []
         with refused("AccessDenied"):

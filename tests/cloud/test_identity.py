@@ -106,7 +106,7 @@ def test_a_role_is_assumed_across_accounts(account, other_account):
     ]:
         with refused("AccessDenied"):
             caller.sts.assume_role(**request | changed)
-    with refused("ValidationError", "3600"):
+    with refused("ValidationError", "DurationSeconds exceeds the MaxSessionDuration set for this role"):
         auditor.sts.assume_role(**request, DurationSeconds=3601)
 
     narrow = policy({"Action": ["cloudhsm:DescribeClusters", "iam:*"], "Resource": "*"})

@@ -40,3 +40,4 @@ pub use small_string::SmallString;
 pub use tags::{Tags, add_tags, is_tag_text};
 pub use timestamp::Timestamp;
 pub use unix_time::{UnixMillis, UnixSeconds};
+pub use xml::xml_map;

@@ -1,6 +1,15 @@
 //! Writes a JSON tree as the XML of a Query response.
 
-use serde_json::Value;
+use serde_json::{Value, json};
+
+/// The member whose list is written as repeated elements, without one around them.
+const ENTRY: &str = "entry";
+
+/// Returns a map in the form that a Query response needs.
+pub fn xml_map<'a, T: Into<Value>>(entries: impl Iterator<Item = (&'a str, T)>) -> Value {
+    let entries = entries.map(|(key, value)| json!({ "key": key, "value": value.into() }));
+    json!({ ENTRY: Value::from_iter(entries) })
+}
 
 /// `item` names the elements of lists. Null members are left out.
 pub(crate) fn document(root: &str, namespace: &str, item: &str, content: &Value) -> Vec<u8> {
@@ -36,7 +45,9 @@ fn write_content(out: &mut String, item: &str, value: &Value) {
 }
 
 fn write_element(out: &mut String, name: &str, item: &str, value: &Value) {
-    if !value.is_null() {
+    if name == ENTRY && value.is_array() {
+        write_content(out, ENTRY, value);
+    } else if !value.is_null() {
         out.extend(["<", name, ">"]);
         write_content(out, item, value);
         out.extend(["</", name, ">"]);

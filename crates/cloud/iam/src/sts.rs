@@ -226,13 +226,26 @@ pub(crate) async fn start_role_session(
     bind_session_policies(directory, &mut session)?;
 
     let chained = call.caller.kind == CallerKind::AssumedRole;
-    let longest = role.max_session_seconds.filter(|_| !chained).unwrap_or(HOUR);
-    let seconds = validate::range("durationSeconds", terms.seconds.unwrap_or(HOUR), 900..=longest)?;
+    let seconds = role_seconds(terms.seconds, role.max_session_seconds, chained)?;
 
     let (arn, id) = role.session_names(&session.name);
     result["AssumedRoleUser"] = json!({ "Arn": arn, "AssumedRoleId": id });
     result["SourceIdentity"] = json!(session.source_identity);
     issue(iam, call, Owner::Role(role), session, (seconds, terms.token_size), result).await
+}
+
+/// Checks the duration of a role session. Sign-in tools recognize these two messages of AWS, and
+/// then ask again for less.
+fn role_seconds(requested: Option<i64>, longest: Option<i64>, is_chained: bool) -> Result<i64> {
+    let seconds = validate::range("durationSeconds", requested.unwrap_or(HOUR), 900..=12 * HOUR)?;
+    let limit = if is_chained && seconds > HOUR {
+        "the 1 hour session limit for roles assumed by role chaining"
+    } else if seconds > longest.unwrap_or(HOUR) {
+        "the MaxSessionDuration set for this role"
+    } else {
+        return Ok(seconds);
+    };
+    Err(Error::validation(format!("The requested DurationSeconds exceeds {limit}.")))
 }
 
 async fn get_session_token(iam: &Iam, call: &Call<'_>, input: GetSessionToken) -> Result<Value> {

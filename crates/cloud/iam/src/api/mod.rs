@@ -21,6 +21,7 @@ mod request;
 mod reviews;
 mod scopes;
 mod simulation;
+mod summary;
 mod versions;
 mod view;
 
@@ -92,8 +93,11 @@ operations! {
     DetachRolePolicy                        Write permissions::detach(Role);
     DetachUserPolicy                        Write permissions::detach(User);
     GenerateCredentialReport                Read  reviews::generate_report();
+    GenerateServiceLastAccessedDetails      Read  absent::service_accesses();
     GetAccessKeyLastUsed                    Read  access_keys::last_used().await;
     GetAccountAuthorizationDetails          Read  reviews::details().await;
+    GetAccountPasswordPolicy                Read  absent::password_policy();
+    GetAccountSummary                       Read  summary::get().await;
     GetCredentialReport                     Read  reviews::report().await;
     GetGroup                                Read  groups::get();
     GetGroupPolicy                          Read  permissions::get_inline(Group);
@@ -128,7 +132,9 @@ operations! {
     ListRolePolicies                        Read  permissions::list_inline(Role);
     ListRoleTags                            Read  entities::list_tags(Role);
     ListRoles                               Read  entities::list(Role).await;
+    ListSAMLProviders                       Read  absent::saml_providers();
     ListSSHPublicKeys                       Read  absent::ssh_keys();
+    ListServerCertificates                  Read  absent::server_certificates();
     ListServiceSpecificCredentials          Read  absent::service_credentials();
     ListSigningCertificates                 Read  absent::certificates();
     ListUserPolicies                        Read  permissions::list_inline(User);
