@@ -66,6 +66,20 @@ def test_a_certificate_is_attached_to_a_generated_key_and_renewed(hsm, alice):
     assert alice("key import certificate --path ca.crt --label anchor") == alice("key import certificate --path ca.crt --label anchor")
 
 
+@pytest.mark.parametrize("kind", ["ec --curve secp256r1", "ec --curve ed25519", "rsa --modulus-size-bits 2048 --public-exponent 65537"])
+def test_both_halves_get_the_certificates_id_whatever_their_labels(alice, kind):
+    label = "pair-" + kind.split()[2]
+    for name in (label, f"{label}-other"):
+        alice(f"key generate-asymmetric-pair {kind} --public-label {name}-pub --private-label {name}")
+    issue("ca")
+    request = openssl("req -new -key ca.key -subj /CN=site")
+    openssl(f"x509 -req -force_pubkey {alice.public_key(f'{label}-pub')} -CA ca.crt -CAkey ca.key -set_serial 1 -out site.crt", request)
+
+    alice(f"key import certificate --path site.crt --label {label}")
+    (certificate,) = alice(f"key list -v --filter attr.class=certificate attr.label={label}")["matched_keys"]
+    assert sorted(alice.labels(f"attr.id={certificate['attributes']['id']}")) == [label, label, f"{label}-pub"]
+
+
 @pytest.mark.parametrize("kind", [EC, "ed25519"])
 def test_private_keys_in_other_forms(hsm, alice, kind):
     issue("own", key=kind)

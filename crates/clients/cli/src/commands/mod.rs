@@ -50,7 +50,9 @@ pub(crate) const RARE: &[&str] = &[
 ];
 
 const FOOTER: &str = "Example:
-  casemate dev up
+  casemate dev up --user-password only-for-a-trial
+  export CASEMATE_CONFIG=$PWD/.casemate/casemate.toml
+  export CASEMATE_ROLE=crypto-user CASEMATE_PIN=app:only-for-a-trial
   casemate key generate-symmetric aes --label orders --key-length-bytes 32
 
 The manual begins at docs/README.md, in the source and under /usr/share/doc/casemate.";

@@ -117,6 +117,14 @@ fn owned(client: &Client, filter: Attributes) -> Result<Vec<Object>> {
     Ok(objects)
 }
 
+/// Finds the public halves of a private key, whatever their labels, that lack an id and can get one.
+fn public_keys_without_id(client: &Client, key: &Object) -> Result<Vec<Object>> {
+    let spki = client.attribute(key, AttributeType::PublicKeyInfo)?;
+    let filter = Attributes::new().class(ObjectClass::PublicKey).id([]);
+    let filter = filter.with_flag(AttributeType::Modifiable, true);
+    owned(client, filter.with_bytes(AttributeType::PublicKeyInfo, spki.to_vec()))
+}
+
 /// The SubjectPublicKeyInfo of a certificate.
 fn public_key_of(der: &[u8]) -> Result<Vec<u8>> {
     let parsed = x509_parser::parse_x509_certificate(der);
@@ -155,11 +163,9 @@ impl Certificate {
             superseded = batch.key_store_chain(Some(&chain), label)?;
             superseded.extend(self.of_same_key(client, ObjectClass::Certificate, &spki)?);
             superseded.retain(|old| stored.iter().all(|new| new.reference() != old.reference()));
-            if own_id.is_none() {
-                let public = self.of_same_key(client, ObjectClass::PublicKey, &spki)?;
-                for mut half in [key.clone()].into_iter().chain(public) {
-                    client.set_attributes(&mut half, Attributes::new().id(id.as_slice()))?;
-                }
+            let unnamed = own_id.is_none().then(|| key.clone());
+            for mut half in unnamed.into_iter().chain(public_keys_without_id(client, key)?) {
+                client.set_attributes(&mut half, Attributes::new().id(id.as_slice()))?;
             }
         }
         batch.commit();
