@@ -5,16 +5,14 @@
 
 use casemate_protocol::Error;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
-use casemate_protocol::identity::{Generation, LogInId, ObjectId};
+use casemate_protocol::identity::{LogInId, ObjectId};
 use casemate_protocol::messages::{Answer, Empty};
 
 use super::author::Author;
 use super::objects::raise_session_floor;
 use crate::limits;
 use crate::state::State;
-
-/// The floor of a destroyed session object, which no generation reaches.
-pub(crate) const DESTROYED: Generation = Generation(u64::MAX);
+use crate::state::objects::session_floors::DESTROYED;
 
 /// How many new floors share one removal of obsolete floors, which is enough for the removals to keep up.
 const FLOORS_PER_REMOVAL: usize = 32;

@@ -18,6 +18,7 @@ use crate::state::State;
 use crate::state::features::Feature;
 use crate::state::objects::object::Object;
 use crate::state::objects::rules::{Modifier, check_transition, forgets_trust};
+use crate::state::objects::session_floors::DESTROYED;
 
 /// An encoded object: sealed, or plain if it has no secrets.
 pub(crate) struct Sealed {
@@ -154,7 +155,11 @@ pub(super) fn raise_session_floor(
 ) {
     let until = state.time.after_ms(limits::REVOCATION_MS);
     let is_first = !state.objects.session_floors.has(log_in);
-    state.objects.session_floors.raise((log_in, object), floor, until);
+    if floor == DESTROYED && state.supports(Feature::DestroyedRanges) {
+        state.objects.session_floors.destroy((log_in, object), until);
+    } else {
+        state.objects.session_floors.raise((log_in, object), floor, until);
+    }
     if is_first {
         state.end_surplus_idle_log_ins();
     }

@@ -21,6 +21,7 @@ pub(crate) mod pending_revocations;
 pub(crate) mod reader;
 pub(crate) mod recent_logins;
 pub(crate) mod self_tests;
+pub(crate) mod session_ids;
 pub(crate) mod shared;
 pub(crate) mod state_hash;
 pub(crate) mod usage_reports;

@@ -16,6 +16,7 @@ use super::pending_hsms::Pending;
 use super::pending_revocations::{PendingLogouts, PendingObjects};
 use super::recent_logins::RecentLogins;
 use super::self_tests::SelfTests;
+use super::session_ids::SessionIds;
 use super::state_hash::StateHashCache;
 use super::usage_reports::Reporting;
 use crate::entropy::Entropy;
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     pub(crate) entropy: Box<dyn Entropy>,
     pub(crate) attempts: Attempts,
     pub(crate) recent_logins: RecentLogins,
+    pub(crate) session_ids: SessionIds,
     pub(crate) discarded_objects: PendingObjects,
     pub(crate) suspended_log_ins: PendingLogouts,
     pub(crate) joining: Pending,
@@ -90,6 +92,7 @@ impl Shared {
             entropy,
             attempts: Attempts::default(),
             recent_logins: RecentLogins::default(),
+            session_ids: SessionIds::default(),
             discarded_objects: PendingObjects::default(),
             suspended_log_ins: PendingLogouts::default(),
             joining: Pending::default(),

@@ -119,6 +119,8 @@ pub(crate) enum Feature {
     /// An HSM revokes session objects and suspended logins after it has replied
     /// ([`crate::handlers::deferred_revocations`]).
     DeferredRevocations,
+    /// One floor covers a range of destroyed session objects ([`super::objects::session_floors`]).
+    DestroyedRanges,
 }
 
 impl Feature {
@@ -156,7 +158,7 @@ impl Feature {
             Self::ApprovedDigestsOnly => 6,
             Self::FipsAllowList | Self::DatesForReference | Self::BrainpoolCurves => 7,
             Self::PrivateData | Self::EcdhLastBytes | Self::NoZeroIv => 8,
-            Self::TicketVerifiers | Self::DeferredRevocations => 8,
+            Self::TicketVerifiers | Self::DeferredRevocations | Self::DestroyedRanges => 8,
         }
     }
 }

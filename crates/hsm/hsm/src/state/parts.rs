@@ -62,6 +62,7 @@ mod number {
     pub(super) const DATES_FOR_REFERENCE: u32 = 135;
     pub(super) const PUBLIC_SCOPE: u32 = 136;
     pub(super) const ECDH_LAST_BYTES: u32 = 137;
+    pub(super) const DESTROYED_RANGES: u32 = 138;
 }
 
 /// Encodes a setting whose part is absent while it is off.
@@ -117,19 +118,13 @@ impl State {
         part(number::DATES_FOR_REFERENCE, &switch(self.dates_for_reference));
         part(number::PUBLIC_SCOPE, &|writer| self.public_scope.encode(writer));
         part(number::ECDH_LAST_BYTES, &switch(self.ecdh_last_bytes));
+        part(number::DESTROYED_RANGES, &|writer| self.objects.session_floors.encode_ranges(writer));
         part(number::FORGOTTEN_LOG_INS, &|writer| {
             if self.log_ins_forgotten_until > Time(0) {
                 writer.u64(self.log_ins_forgotten_until.0);
             }
         });
-        part(number::AUDIT_EXPORTS, &|writer| {
-            let marks = AuditLogKind::ALL.map(|kind| self.log(kind).exported);
-            if marks != [0; 3] {
-                for mark in marks {
-                    writer.u64(mark);
-                }
-            }
-        });
+        part(number::AUDIT_EXPORTS, &|writer| self.encode_audit_exports(writer));
 
         if let Some(cluster) = &self.cluster {
             part(number::PREVIOUS_CERTIFICATE, &|writer| {
@@ -148,6 +143,15 @@ impl State {
         writer.u32(self.level).u32(u32::try_from(parts.len()).unwrap_or(u32::MAX));
         for (number, bytes) in parts {
             writer.u32(number).bytes(&bytes);
+        }
+    }
+
+    fn encode_audit_exports(&self, writer: &mut Writer) {
+        let marks = AuditLogKind::ALL.map(|kind| self.log(kind).exported);
+        if marks != [0; 3] {
+            for mark in marks {
+                writer.u64(mark);
+            }
         }
     }
 
@@ -196,6 +200,9 @@ impl State {
                 (number::PUBLIC_SCOPE, _) => self.public_scope = PublicScope::decode(&mut part)?,
                 (number::ECDH_LAST_BYTES, _) => self.ecdh_last_bytes = part.u8()? == 1,
                 (number::FORGOTTEN_LOG_INS, _) => self.log_ins_forgotten_until = Time(part.u64()?),
+                (number::DESTROYED_RANGES, _) => {
+                    self.objects.session_floors.decode_ranges(&mut part)?;
+                }
                 (number::MASKING, _) => self.masking = Masking::decode(&mut part)?,
                 (number::INTERNAL_COMMANDS, _) => {
                     self.internal_commands = InternalCommands::decode(&mut part)?;

@@ -124,6 +124,28 @@ fn discarded_keys_fail_here_at_once_and_elsewhere_after_one_write() {
     assert_eq!((it.discard(&keys[0]), it.round()), (FollowUp::Nothing, 0));
 }
 
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "a slow test, which `make test-all` runs"]
+    fn a_destroyed_key_stays_void_however_many_follow() {
+        let mut it = Fixture::new();
+        let [kept, first] = [it.key(&[]), it.key(&[])];
+        it.discard(&first);
+        it.round();
+
+        for number in 0..=limits::SESSION_FLOORS_MAX {
+            let key = it.key(&[]);
+            it.discard(&key);
+            if number % 1024 == 0 {
+                it.round();
+            }
+        }
+        assert!(!it.thief_has(&first) && it.thief_has(&kept));
+    }
+}
+
 #[test]
 fn a_revocation_is_proposed_again_until_it_is_committed() {
     let mut it = Fixture::new();

@@ -261,9 +261,9 @@ impl OpenKeys {
     }
 
     fn shard(&self, id: ObjectId) -> &Mutex<Sessions> {
-        let [first, ..] = *id.as_bytes();
+        let [.., last] = *id.as_bytes();
         #[expect(clippy::indexing_slicing, reason = "four bits choose one of sixteen")]
-        &self.session[usize::from(first & 15)]
+        &self.session[usize::from(last & 15)]
     }
 
     /// Returns a cached session object, but only if the whole sealed blob is identical.

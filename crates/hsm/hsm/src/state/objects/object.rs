@@ -236,7 +236,7 @@ fn empty_default(attribute: AttributeType) -> Option<Vec<u8>> {
     }
 }
 
-/// `CKA_UNIQUE_ID`: a token object's number, or a session object's random id.
+/// `CKA_UNIQUE_ID`: a token object's number, or a session object's id.
 fn unique_id(number: ObjectNumber, id: ObjectId) -> String {
     if number.0 == 0 { id.to_string() } else { format!("0x{:016x}", number.0) }
 }

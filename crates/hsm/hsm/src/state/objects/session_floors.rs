@@ -6,6 +6,9 @@
 //! they are kept for [`crate::limits::REVOCATION_MS`] after the last raise or ticket renewal, and then while the login
 //! can continue ([`crate::state::login::idle`]).
 //!
+//! A program that destroys a key for each message would soon exceed those bounds, so one floor covers a range of
+//! destroyed objects with consecutive ids ([`crate::runtime::session_ids`]).
+//!
 //! Only the newest [`crate::limits::SESSION_FLOORS_MAX`] floors of a login are kept. Beyond
 //! [`crate::limits::SESSION_FLOORS_TOTAL_MAX`] in total, the login with the most loses its oldest, so a flood evicts
 //! its own floors first.
@@ -18,9 +21,14 @@ use immutable_chunkmap::set::SetM;
 use crate::entropy::Time;
 use crate::limits;
 
+/// The floor of a destroyed session object, which no generation reaches.
+pub(crate) const DESTROYED: Generation = Generation(u64::MAX);
+
 #[derive(Clone, Copy)]
 struct Floor {
     generation: Generation,
+    /// How many of the following ids the floor covers too. Only a floor of [`DESTROYED`] covers any.
+    following: u64,
     /// A sequence number, for evicting the oldest.
     order: u64,
 }
@@ -45,12 +53,27 @@ pub(crate) struct SessionFloors {
 /// The floors that one command may expire, so that the end of a login with many does not stall `apply`.
 const FORGOTTEN_AT_ONCE: usize = 64;
 
+fn number(object: ObjectId) -> u128 {
+    u128::from_be_bytes(*object.as_bytes())
+}
+
+const fn id(number: u128) -> ObjectId {
+    ObjectId::from_bytes(number.to_be_bytes())
+}
+
 impl SessionFloors {
     /// Returns the lowest generation of an object that is still valid.
     pub(crate) fn of(&self, log_in: LogInId, object: ObjectId) -> Generation {
-        self.floors
-            .get(&(log_in, object))
-            .map_or_else(Generation::default, |floor| floor.generation)
+        self.covering(log_in, object)
+            .map_or_else(Generation::default, |(_, floor)| floor.generation)
+    }
+
+    /// Returns the floor that covers an object, with the first id that it covers.
+    fn covering(&self, log_in: LogInId, object: ObjectId) -> Option<(ObjectId, Floor)> {
+        let mut up_to_object = self.floors.range((log_in, id(0))..=(log_in, object));
+        let (&(_, first), &floor) = up_to_object.next_back()?;
+        let distance = number(object).saturating_sub(number(first));
+        (distance <= floor.following.into()).then_some((first, floor))
     }
 
     /// Raises an object's floor. No ticket of the login is valid after `until`.
@@ -60,11 +83,44 @@ impl SessionFloors {
         floor: Generation,
         until: Time,
     ) {
-        let generation = floor.max(self.of(log_in, object));
-        self.last_order = self.last_order.saturating_add(1);
-        self.put((log_in, object), Floor { generation, order: self.last_order });
+        let (first, before) = self.covering(log_in, object).unzip();
+        let generation = before.map_or(floor, |before| floor.max(before.generation));
+        let following = before.map_or(0, |before| before.following);
+        self.put_newest((log_in, first.unwrap_or(object)), generation, following);
         self.keep_until(log_in, until);
+        self.keep_within_limits(log_in);
+    }
 
+    /// Raises an object's floor to [`DESTROYED`], and joins it with the destroyed objects before and after it.
+    pub(crate) fn destroy(&mut self, (log_in, object): (LogInId, ObjectId), until: Time) {
+        let destroyed_at = |number: Option<u128>| {
+            self.covering(log_in, id(number?)).filter(|(_, floor)| floor.generation == DESTROYED)
+        };
+        if destroyed_at(Some(number(object))).is_some() {
+            return self.keep_until(log_in, until);
+        }
+
+        let before = destroyed_at(number(object).checked_sub(1));
+        let after = destroyed_at(number(object).checked_add(1));
+        let first = before.map_or(object, |(first, _)| first);
+        let neighbors = before.iter().chain(&after);
+        let following = neighbors.map(|(_, floor)| floor.following.saturating_add(1)).sum();
+
+        // The range is added first, because a login is forgotten with its last floor.
+        self.put_newest((log_in, first), DESTROYED, following);
+        for covered in [before.map(|_| object), after.map(|(next, _)| next)].into_iter().flatten() {
+            self.remove((log_in, covered));
+        }
+        self.keep_until(log_in, until);
+        self.keep_within_limits(log_in);
+    }
+
+    fn put_newest(&mut self, key: (LogInId, ObjectId), generation: Generation, following: u64) {
+        self.last_order = self.last_order.saturating_add(1);
+        self.put(key, Floor { generation, following, order: self.last_order });
+    }
+
+    fn keep_within_limits(&mut self, log_in: LogInId) {
         let count = self.log_ins.get(&log_in).map_or(0, |kept| kept.count);
         if count > limits::SESSION_FLOORS_MAX {
             self.forget_oldest(log_in);
@@ -162,12 +218,16 @@ impl SessionFloors {
     }
 
     fn forget_oldest(&mut self, log_in: LogInId) {
-        let all = (log_in, 0, ObjectId::from_bytes([0; 16]))
-            ..=(log_in, u64::MAX, ObjectId::from_bytes([255; 16]));
+        let all = (log_in, 0, id(0))..=(log_in, u64::MAX, id(u128::MAX));
         let oldest = self.by_order.range(all).next().copied();
-        let Some((log_in, order, object)) = oldest else { return };
-        self.by_order.remove_cow(&(log_in, order, object));
-        self.floors.remove_cow(&(log_in, object));
+        if let Some((_, _, object)) = oldest {
+            self.remove((log_in, object));
+        }
+    }
+
+    fn remove(&mut self, (log_in, object): (LogInId, ObjectId)) {
+        let Some(floor) = self.floors.remove_cow(&(log_in, object)) else { return };
+        self.by_order.remove_cow(&(log_in, floor.order, object));
         let Some(kept) = self.log_ins.get(&log_in).copied() else { return };
         self.count(log_in, kept, kept.count.saturating_sub(1));
     }
@@ -196,13 +256,36 @@ impl SessionFloors {
             let log_in = LogInId::from_bytes(reader.fixed()?);
             let object = ObjectId::from_bytes(reader.fixed()?);
             let generation = Generation(reader.u64()?);
-            floors.put((log_in, object), Floor { generation, order: reader.u64()? });
+            floors.put((log_in, object), Floor { generation, following: 0, order: reader.u64()? });
         }
 
         for (log_in, until) in log_ins {
             floors.keep_until(log_in, until);
         }
         Ok(floors)
+    }
+
+    /// Writes the floors that cover more than one object, if there are any. [`Self::encode`] has their first objects.
+    pub(crate) fn encode_ranges(&self, writer: &mut Writer) {
+        let ranges = Vec::from_iter(self.floors.into_iter().filter(|(_, it)| it.following > 0));
+        if ranges.is_empty() {
+            return;
+        }
+
+        writer.u64(u64::try_from(ranges.len()).unwrap_or(u64::MAX));
+        for ((log_in, first), floor) in ranges {
+            writer.fixed(log_in.as_bytes()).fixed(first.as_bytes()).u64(floor.following);
+        }
+    }
+
+    pub(crate) fn decode_ranges(&mut self, reader: &mut Reader<'_>) -> Result<(), CanonicalError> {
+        for _ in 0..reader.u64()? {
+            let key = (LogInId::from_bytes(reader.fixed()?), ObjectId::from_bytes(reader.fixed()?));
+            let floor = self.floors.get(&key).filter(|floor| floor.generation == DESTROYED);
+            let floor = *floor.ok_or(CanonicalError::Value)?;
+            self.put(key, Floor { following: reader.u64()?, ..floor });
+        }
+        Ok(())
     }
 }
 
@@ -272,6 +355,43 @@ mod tests {
         assert_eq!(floors.of(LOG_IN, object(0)), Generation::default());
         assert_eq!(floors.of(LOG_IN, object(1)), Generation(1));
         assert_eq!(floors.floors.len() as u64, limits::SESSION_FLOORS_MAX);
+    }
+
+    #[test]
+    fn ranges_answer_like_one_floor_for_each_object() {
+        for seed in 1..=50_u64 {
+            let mut floors = SessionFloors::default();
+            let mut expected = [[Generation::default(); 40]; 2];
+            let mut random = seed;
+            for _ in 0..120 {
+                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let [owner, index, generation, ..] = random.to_be_bytes().map(usize::from);
+                let (owner, index) = (owner % 2, index % 40);
+                let key = ([LOG_IN, OTHER][owner], object(index as u64));
+                let floor = if generation < 80 { Generation(generation as u64) } else { DESTROYED };
+                if floor == DESTROYED {
+                    floors.destroy(key, Time(100));
+                } else {
+                    floors.raise(key, floor, Time(100));
+                }
+                expected[owner][index] = expected[owner][index].max(floor);
+            }
+
+            let (bytes, mut ranges) = (written(&floors), Writer::default());
+            floors.encode_ranges(&mut ranges);
+            let mut read =
+                SessionFloors::decode(&mut Reader::new(&bytes, "test").unwrap()).unwrap();
+            read.decode_ranges(&mut Reader::behind(&ranges.finish())).unwrap();
+
+            for (log_in, expected) in [LOG_IN, OTHER].into_iter().zip(expected) {
+                let found = std::array::from_fn(|index| read.of(log_in, object(index as u64)));
+                assert_eq!(found, expected, "seed {seed}");
+
+                let ranges = expected.chunk_by(|left, right| [*left, *right] == [DESTROYED; 2]);
+                let count = ranges.filter(|range| range[0] != Generation::default()).count();
+                assert_eq!(floors.log_ins.get(&log_in).unwrap().count, count as u64, "seed {seed}");
+            }
+        }
     }
 
     #[test]
