@@ -211,9 +211,10 @@ def sessions(t):
     yield "random bytes without login", outcome(t.GenerateRandom, words(0), 8)
 
 
-@pytest.mark.parametrize(
-    "sequence", [state_rules, ciphers, signatures, attributes, templates, searches, wrapping, derivation, sessions]
-)
+SEQUENCES = [state_rules, ciphers, signatures, attributes, templates, searches, wrapping, derivation, sessions]
+
+
+@pytest.mark.parametrize("sequence", SEQUENCES)
 def test_results_match_or_the_difference_is_documented(sequence):
     with Token() as casemate, Token(os.environ["SOFTHSM2_MODULE"]) as softhsm:
         results = list(zip(sequence(casemate), sequence(softhsm), strict=True))

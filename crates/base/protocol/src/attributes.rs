@@ -323,6 +323,17 @@ impl AttributeType {
             _ => false,
         }
     }
+
+    /// Whether an object of this class can have the attribute in its sealed key alone, so that only an HSM can tell
+    /// its value.
+    #[must_use]
+    pub const fn may_need_key(self, class: ObjectClass) -> bool {
+        match class {
+            ObjectClass::PrivateKey if matches!(self, Self::EcPoint | Self::PublicKeyInfo) => true,
+            ObjectClass::PrivateKey | ObjectClass::SecretKey => self.is_key_material(class),
+            ObjectClass::Data | ObjectClass::Certificate | ObjectClass::PublicKey => false,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! Maps HSM and client errors to `CKR_*` return codes.
 
+use std::fmt::Display;
+
 use casemate_sdk::{Error, Refusal};
 use cryptoki_sys as ck;
 
-use crate::log;
+use crate::refusals;
 
 /// A `CKR_*` code other than `CKR_OK`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +32,12 @@ impl Code {
     pub(crate) const SLOT_ID_INVALID: Self = Self(ck::CKR_SLOT_ID_INVALID);
     pub(crate) const USER_NOT_LOGGED_IN: Self = Self(ck::CKR_USER_NOT_LOGGED_IN);
 
+    /// Logs why the library itself refuses a call with this code.
+    pub(crate) fn because(self, cause: impl Display) -> Self {
+        refusals::warn(cause);
+        self
+    }
+
     /// Replaces a general code with the more specific one that a function defines.
     pub(crate) fn instead_of(self, general: Self, exact: ck::CK_RV) -> Self {
         if self == general { Self(exact) } else { self }
@@ -49,7 +57,7 @@ impl Code {
     /// Converts the error of an operation with the key that has this reference.
     pub(crate) fn of_key_use(error: Error, key: Option<u64>) -> Self {
         if matches!(error, Error::Refused(Refusal::QuorumRequired)) {
-            log::needs_approval(key);
+            refusals::needs_approval(key);
             return Refusal::QuorumRequired.into();
         }
         error.into()
@@ -62,11 +70,11 @@ impl From<Error> for Code {
         match error {
             Error::Refused(Refusal::QuorumRequired) => Self::of_key_use(error, None),
             Error::Refused(refusal) => {
-                log::refused(&refusal);
+                refusals::of_hsm(&refusal);
                 refusal.into()
             }
             Error::ZeroIv(_) => {
-                log::zero_iv(&error);
+                refusals::zero_iv(&error);
                 Self::MECHANISM_PARAM_INVALID
             }
             Error::Untrusted { .. } => {

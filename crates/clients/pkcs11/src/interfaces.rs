@@ -27,7 +27,7 @@ pub(crate) static LIST_3_2: ck::CK_FUNCTION_LIST_3_2 = ck::CK_FUNCTION_LIST_3_2 
     C_GetMechanismList: Some(general::C_GetMechanismList),
     C_GetMechanismInfo: Some(general::C_GetMechanismInfo),
     C_InitToken: Some(unsupported::C_InitToken),
-    C_InitPIN: Some(unsupported::refuse_3),
+    C_InitPIN: Some(unsupported::C_InitPIN),
     C_SetPIN: Some(session::C_SetPIN),
     C_OpenSession: Some(session::C_OpenSession),
     C_CloseSession: Some(session::C_CloseSession),

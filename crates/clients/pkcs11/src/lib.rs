@@ -39,6 +39,7 @@ mod platform;
 mod prefetch;
 mod process;
 mod profile;
+mod refusals;
 mod sessions;
 mod slots;
 mod token;

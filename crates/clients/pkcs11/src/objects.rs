@@ -42,7 +42,11 @@ impl Objects {
             return self.token.object(handle).ok_or(invalid);
         }
         let all = self.session.read().unwrap_or_else(PoisonError::into_inner);
-        all.get(&handle).map(|entry| entry.object.clone()).ok_or(invalid)
+        let object = all.get(&handle).map(|entry| entry.object.clone());
+        drop(all);
+        object.ok_or_else(|| {
+            invalid.because("the session object was destroyed, or its session or login has ended")
+        })
     }
 
     pub(crate) const fn is_session_object(handle: ck::CK_OBJECT_HANDLE) -> bool {
@@ -104,10 +108,13 @@ impl Objects {
     }
 
     /// Returns the session objects that match.
-    pub(crate) fn matching(&self, matches: impl Fn(&Object) -> bool) -> Vec<ck::CK_OBJECT_HANDLE> {
+    pub(crate) fn matching(
+        &self,
+        matches: impl Fn(&Object) -> bool,
+    ) -> Vec<(ck::CK_OBJECT_HANDLE, Object)> {
         let all = self.session.read().unwrap_or_else(PoisonError::into_inner);
         let matching = all.iter().filter(|(_, entry)| matches(&entry.object));
-        matching.map(|(handle, _)| *handle).collect()
+        matching.map(|(handle, entry)| (*handle, entry.object.clone())).collect()
     }
 
     pub(crate) fn cached(&self, handle: ck::CK_OBJECT_HANDLE) -> Option<KeyInfo> {

@@ -10,6 +10,7 @@ use crate::code::{Code, Result};
 use crate::gcm_iv::IvPolicy;
 use crate::objects::Objects;
 use crate::prefetch::Prefetch;
+use crate::refusals;
 use crate::sessions::{Session, Sessions};
 use crate::slots::Slot;
 
@@ -75,14 +76,19 @@ impl Token {
     ) -> Result<(Object, KeyInfo)> {
         let (key, mut info) = self.key(handle)?;
         if !mechanism.key_types.contains(&info.key_type) {
-            return Err(Code(ck::CKR_KEY_TYPE_INCONSISTENT));
+            let cause = format_args!("{} does not work with a key of this type", mechanism.name);
+            return Err(Code(ck::CKR_KEY_TYPE_INCONSISTENT).because(cause));
         }
         if !info.permits(usage) {
             // Another process may have changed the key.
             self.objects.uncache(handle);
             info = self.key(handle)?.1;
         }
-        info.permits(usage).then_some((key, info)).ok_or(Code(ck::CKR_KEY_FUNCTION_NOT_PERMITTED))
+        if !info.permits(usage) {
+            let cause = format_args!("the key's attribute `{}` is false", usage.row().name);
+            return Err(Code(ck::CKR_KEY_FUNCTION_NOT_PERMITTED).because(cause));
+        }
+        Ok((key, info))
     }
 
     pub(crate) fn session(&self, handle: ck::CK_SESSION_HANDLE) -> Result<Arc<Session>> {
@@ -107,6 +113,9 @@ impl Token {
 
     /// Logs out on every HSM, and drops the session objects.
     pub(crate) fn log_out(&self) -> Result<()> {
+        if !self.is_logged_in() {
+            refusals::inform("C_Logout without a login");
+        }
         self.log_out_by(Client::logout)
     }
 

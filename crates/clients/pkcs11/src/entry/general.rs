@@ -158,6 +158,7 @@ pub(crate) unsafe extern "C" fn C_SeedRandom(
     enter_session(session, |_, _| {
         // SAFETY: the caller's contract.
         unsafe { abi::slice(seed, length) }?;
+        crate::refusals::inform("C_SeedRandom: the HSM seeds its own generator");
         Err(Code(ck::CKR_RANDOM_SEED_NOT_SUPPORTED))
     })
 }

@@ -26,11 +26,19 @@ pub(crate) unsafe extern "C" fn C_InitToken(
     _label: ck::CK_UTF8CHAR_PTR,
 ) -> ck::CK_RV {
     enter(|_| {
-        tracing::warn!(
-            "C_InitToken is not supported: initialize and activate the cluster, as `casemate cluster --help` shows"
-        );
-        Err(Code::FUNCTION_NOT_SUPPORTED)
+        Err(Code::FUNCTION_NOT_SUPPORTED.because(
+            "C_InitToken is not supported: initialize and activate the cluster, as `casemate cluster --help` shows",
+        ))
     })
+}
+
+pub(crate) unsafe extern "C" fn C_InitPIN(
+    _session: ck::CK_SESSION_HANDLE,
+    _pin: ck::CK_UTF8CHAR_PTR,
+    _pin_length: ck::CK_ULONG,
+) -> ck::CK_RV {
+    let cause = "C_InitPIN is not supported: an admin runs `casemate user create`";
+    enter(|_| Err(Code::FUNCTION_NOT_SUPPORTED.because(cause)))
 }
 
 pub(crate) unsafe extern "C" fn not_parallel(_session: ck::CK_SESSION_HANDLE) -> ck::CK_RV {

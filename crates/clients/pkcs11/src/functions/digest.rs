@@ -68,7 +68,9 @@ fn value(token: &Token, key: ck::CK_OBJECT_HANDLE) -> Result<Buffer> {
         .client
         .attribute_values(&key, &[AttributeType::Value.number()])
         .map_err(|error| Code::from(error).instead_of(Code::OBJECT_HANDLE_INVALID, invalid.0))?;
-    values.pop().and_then(|value| value.ok()).ok_or(Code(ck::CKR_KEY_INDIGESTIBLE))
+    values.pop().and_then(|value| value.ok()).ok_or_else(|| {
+        Code(ck::CKR_KEY_INDIGESTIBLE).because("C_DigestKey needs a key whose value can be read")
+    })
 }
 
 /// `C_DigestFinal`

@@ -170,7 +170,11 @@ fn parent_key(
 ) -> Result<Object> {
     check_writes(session, template)?;
     let (key, info) = token.key(handle)?;
-    if info.always_authenticate { Err(Code::USER_NOT_LOGGED_IN) } else { Ok(key) }
+    if info.always_authenticate {
+        let cause = "a key with CKA_ALWAYS_AUTHENTICATE cannot unwrap, derive or decapsulate";
+        return Err(Code::USER_NOT_LOGGED_IN.because(cause));
+    }
+    Ok(key)
 }
 
 /// Returns the ciphertext length for an ML-KEM public key (FIPS 203, table 3).

@@ -45,5 +45,6 @@ const fn check_free<T>(active: Option<&T>) -> Result<()> {
 
 /// Rejects a single-part call after an update. Like any error, this ends the operation.
 fn reject_single_part<T>(active: &mut Option<T>) -> Result<()> {
-    end_on_error(active, Err(Code::OPERATION_ACTIVE))
+    let cause = "an operation that has had an update must end with its Final function";
+    end_on_error(active, Err(Code::OPERATION_ACTIVE.because(cause)))
 }

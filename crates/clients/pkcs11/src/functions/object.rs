@@ -3,7 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use casemate_sdk::{AttributeType, Attributes, Error, Found, KeyType, Object, Search};
+use casemate_sdk::{
+    AttributeType, Attributes, Error, Found, KeyType, Object, ObjectClass, Refusal, Search,
+};
 use cryptoki_sys as ck;
 
 use crate::attributes::Wanted;
@@ -198,10 +200,7 @@ pub(crate) fn begin_find(token: &Token, session: &Session, filter: Attributes) -
     let found = if filter.flag(AttributeType::Token) == Some(true) {
         Vec::new()
     } else {
-        token.objects.matching(|object| {
-            object.matches(&filter)
-                && object.session_attributes().is_some_and(|it| has_key_type(it, key_types))
-        })
+        find_session_objects(token, &filter, key_types)?
     };
 
     let prefetches = token.prefetch.is_in_use(Instant::now());
@@ -216,6 +215,47 @@ pub(crate) fn begin_find(token: &Token, session: &Session, filter: Attributes) -
     let (id, found) = (token.prefetch.begin_search(), found.into());
     active.find = Some(Finding { id, search, filter, prefetches, fetched: 0, key_types, found });
     Ok(())
+}
+
+/// Searches the attributes that the library holds, and asks the HSM only for those that are sealed in a key.
+fn find_session_objects(
+    token: &Token,
+    filter: &Attributes,
+    key_types: Option<[KeyType; 2]>,
+) -> Result<Vec<ck::CK_OBJECT_HANDLE>> {
+    let sealed_of = |object: &Object| {
+        let own = object.session_attributes().filter(|it| has_key_type(it, key_types))?;
+        sealed_attributes(own, filter)
+    };
+
+    let mut found = Vec::new();
+    for (handle, object) in token.objects.matching(|object| sealed_of(object).is_some()) {
+        let (numbers, wanted): (Vec<_>, Vec<_>) = sealed_of(&object).into_iter().flatten().unzip();
+        let values = match token.client.attribute_values(&object, &numbers) {
+            Err(Error::Refused(Refusal::SessionKeyVoid)) => continue,
+            values => values?,
+        };
+        if values.iter().zip(wanted).all(|(it, wanted)| it.as_deref() == Ok(wanted)) {
+            found.push(handle);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the attributes of `filter` that only the HSM can compare, or `None` if `own` rules out a match.
+fn sealed_attributes<'a>(own: &Attributes, filter: &'a Attributes) -> Option<Vec<(u64, &'a [u8])>> {
+    let class = ObjectClass::from_number(own.number(AttributeType::Class)?)?;
+    let is_sensitive = own.flag(AttributeType::Sensitive) == Some(true);
+
+    let unmatched = filter.iter().filter(|wanted| own.iter().all(|it| it != *wanted));
+    unmatched
+        .map(|(number, value)| {
+            let attribute = AttributeType::from_number(number)?;
+            let is_sealed = attribute.may_need_key(class) && own.bytes(attribute).is_none();
+            let is_hidden = is_sensitive && attribute.is_key_material(class);
+            (is_sealed && !is_hidden).then_some((number, value))
+        })
+        .collect()
 }
 
 /// Whether a search is for few objects, which the program will probably use.

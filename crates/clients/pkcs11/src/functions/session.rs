@@ -65,8 +65,8 @@ pub(crate) fn log_in(
     match user_type {
         ck::CKU_USER | ck::CKU_CONTEXT_SPECIFIC => {}
         ck::CKU_SO => {
-            tracing::warn!("CKU_SO is not supported: admins use the `casemate` command");
-            return Err(Code(ck::CKR_USER_TYPE_INVALID));
+            let cause = "CKU_SO is not supported: admins use the `casemate` command";
+            return Err(Code(ck::CKR_USER_TYPE_INVALID).because(cause));
         }
         _ => return Err(Code(ck::CKR_USER_TYPE_INVALID)),
     }

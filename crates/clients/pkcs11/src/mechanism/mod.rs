@@ -82,12 +82,19 @@ pub(crate) unsafe fn row(
     function: Functions,
 ) -> Result<&'static MechanismRow> {
     // SAFETY: the caller's contract.
-    let row = look_up(unsafe { abi::read(pointer) }?.mechanism)?;
+    let number = unsafe { abi::read(pointer) }?.mechanism;
+    let row = look_up(number)
+        .map_err(|code| code.because(format_args!("mechanism {number:#x} is not supported")))?;
+
     // GnuTLS 3.7 generates Ed25519 pairs with the signature mechanism.
     if row.mechanism == MechanismType::Eddsa && function == Functions::GENERATE_KEY_PAIR {
         return look_up(ck::CKM_EC_EDWARDS_KEY_PAIR_GEN);
     }
-    if row.functions.contains(function) { Ok(row) } else { Err(Code::MECHANISM_INVALID) }
+    if !row.functions.contains(function) {
+        let cause = format_args!("{} does not work with this function", row.name);
+        return Err(Code::MECHANISM_INVALID.because(cause));
+    }
+    Ok(row)
 }
 
 /// Reads a mechanism for a function.
@@ -108,7 +115,9 @@ pub(crate) unsafe fn read(
     let mechanism = unsafe { abi::read(pointer) }?;
     let raw = Raw { pointer: mechanism.pParameter, length: mechanism.ulParameterLen };
     // SAFETY: the caller's contract.
-    let parameters = unsafe { parameter(token, row, &raw) }?;
+    let parameters = unsafe { parameter(token, row, &raw) }.map_err(|code| {
+        code.because(format_args!("the parameter of {} is invalid or not supported", row.name))
+    })?;
     let mut chosen = Chosen { row, parameters, iv: None };
     if let (MechanismType::AesGcm, Parameters::Gcm { iv, .. }) = (row.mechanism, &chosen.parameters)
     {

@@ -120,14 +120,19 @@ impl Context<'_> {
 
     /// Checks that a key may be used with the current contact. A strict key also needs contact when the reply is sent.
     pub(crate) fn check_contact_for(&self, object: &Object) -> Result<(), Error> {
-        // A key's owner can make it strict, and an admin can exempt it from the cluster's strictness.
-        let excepted = object.has(AttributeType::WithoutMajority);
-        let cluster = self.state.needs_majority() && !excepted;
-        if !object.has(AttributeType::NeedsMajority) && !cluster {
+        if !self.state.needs_contact_for(object) {
             return Ok(());
         }
         self.needs_contact.set(true);
         if self.contact.is_held() { Ok(()) } else { Err(Error::MajorityNeeded) }
+    }
+}
+
+impl State {
+    /// Whether a key is strict. Its owner can make it so, and an admin can exempt it from the cluster's strictness.
+    pub(crate) fn needs_contact_for(&self, object: &Object) -> bool {
+        object.has(AttributeType::NeedsMajority)
+            || self.needs_majority() && !object.has(AttributeType::WithoutMajority)
     }
 }
 

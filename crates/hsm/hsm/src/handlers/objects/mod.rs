@@ -1,6 +1,6 @@
 //! Requests that create, copy, modify, read and destroy objects.
 //!
-//! [`access`] decides who may see and unseal an object, and [`search`] finds objects. Their representation and
+//! [`access`] decides who may see and unseal an object, [`readable`] what they can read of it, and [`search`] finds objects. Their representation and
 //! attribute rules are in [`crate::state::objects`], the replicated writes in [`crate::commands::objects`], and the use
 //! of keys in [`crate::handlers::operations`].
 #![expect(
@@ -10,6 +10,7 @@
 
 pub(crate) mod access;
 pub(crate) mod header;
+mod readable;
 pub(crate) mod search;
 pub(crate) mod sharing;
 
@@ -26,9 +27,9 @@ use casemate_protocol::{
 };
 use prost::Message as _;
 
+use self::readable::Readable;
 use super::key_use;
 use crate::commands::Change;
-use crate::commands::discarded_objects::DESTROYED;
 use crate::commands::objects::{ObjectCommand, Sealed, complete_answer};
 use crate::limits;
 use crate::permissions::{Action, Asker, permits};
@@ -39,10 +40,13 @@ use crate::sealing::keyring::Keyring;
 use crate::state::State;
 use crate::state::features::Feature;
 use crate::state::login::LogIn;
-use crate::state::objects::material::{self, Draft};
+use crate::state::objects::material::Draft;
 use crate::state::objects::object::{Header, Object};
-use crate::state::objects::public_key;
 use crate::state::objects::rules::{self, Function, Modifier, check_transition};
+use crate::state::objects::session_floors::DESTROYED;
+
+/// A session object with one of these flags [needs revocation](needs_revocation).
+const REVOKED: [AttributeType; 2] = [AttributeType::Sensitive, AttributeType::AlwaysAuthenticate];
 
 /// Seals new objects for the caller, and returns or proposes them. It owns its data, so it can move to the thread pool.
 pub(crate) struct ObjectFactory {
@@ -57,7 +61,20 @@ impl ObjectFactory {
         Self { authority: context.author(), keyring, log_in: context.log_in.map(Arc::clone) }
     }
 
+    /// Seals a new session object. Only one whose destruction will be recorded takes an id from its login's sequence,
+    /// because any other would leave a gap between the floors.
     fn session(&self, mut draft: Draft) -> Result<MadeObject, Error> {
+        let log_in = self.log_in.as_ref().ok_or(Error::LogInRequired)?;
+        let reader = &self.authority.reader;
+        if REVOKED.iter().any(|flag| draft.header.flags.has(*flag))
+            && reader.state().supports(Feature::DestroyedRanges)
+        {
+            draft.header.id = reader.shared().session_ids.next(log_in.id, draft.header.id);
+        }
+        self.seal_session(draft)
+    }
+
+    fn seal_session(&self, mut draft: Draft) -> Result<MadeObject, Error> {
         let log_in = self.log_in.as_ref().ok_or(Error::LogInRequired)?;
         if draft.header.flags.has(AttributeType::NeedsMajority) {
             self.authority.reader.state().expect(Feature::Majority)?;
@@ -262,7 +279,7 @@ pub(crate) fn destroy(
 /// An isolated HSM cannot replicate, yet applications destroy session keys constantly. So a blob
 /// that is destroyed on an isolated HSM stays valid as long as its login.
 pub(super) fn needs_revocation(object: &Object) -> bool {
-    object.has(AttributeType::Sensitive) || object.has(AttributeType::AlwaysAuthenticate)
+    REVOKED.iter().any(|flag| object.has(*flag))
 }
 
 pub(crate) fn set_attributes(
@@ -319,7 +336,7 @@ pub(crate) fn set_attributes(
     let id = draft.header.id;
     let floor = draft.header.generation;
     let factory = ObjectFactory::new(context);
-    let made = factory.session(draft)?;
+    let made = factory.seal_session(draft)?;
     if !revokes_old_blob {
         return Ok(Outcome::answer(Answer::Made(made)));
     }
@@ -378,50 +395,17 @@ fn get_attribute(
     header: &Header,
     number: u64,
 ) -> Result<Vec<u8>, Error> {
-    let unknown = Error::AttributeTypeInvalid(number);
-    let attribute = AttributeType::from_number(number).ok_or(unknown)?;
+    let log_in = context.log_in.map(Arc::as_ref);
+    let attribute = match readable::locate(context.state, log_in, (object, header), number)? {
+        Readable::Value(value) => return Ok(value),
+        Readable::InKey(attribute) => attribute,
+    };
 
-    // A private key returns its public point, as an extension: otherwise pkcs11-provider needs a
-    // public key object with the same `CKA_ID`.
-    if attribute == AttributeType::EcPoint && header.class == ObjectClass::PrivateKey {
-        return access::open(context, object)?.ec_point().ok_or(unknown);
+    let value = readable::of_key(&*access::open(context, object)?, attribute);
+    let value = value.ok_or(Error::AttributeTypeInvalid(number))?;
+    if attribute.is_key_material(header.class) {
+        key_use::count_reading(context, object);
     }
-    if attribute == AttributeType::SharedUsers {
-        return header.shared_names(&context.state.users).ok_or(unknown);
-    }
-
-    if !attribute.row().classes.contains(header.class) {
-        return Err(unknown);
-    }
-    if access::conceals(context.state, context.log_in.map(Arc::as_ref), object, number) {
-        return Err(Error::AttributeSensitive(number));
-    }
-
-    if !attribute.is_key_material(header.class) {
-        let value = header.visible(object.number(), attribute);
-        // Not every private key stores its public key, which pkcs11-provider needs for a CSR.
-        if value.is_none()
-            && attribute == AttributeType::PublicKeyInfo
-            && header.class == ObjectClass::PrivateKey
-        {
-            return public_key::of_private(&*access::open(context, object)?).ok_or(unknown);
-        }
-        return value.ok_or(unknown);
-    }
-
-    let hidden = context.state.wrapped_keys_only
-        || header.flags.has(AttributeType::Sensitive)
-        || !header.flags.has(AttributeType::Extractable);
-    let own = context
-        .log_in
-        .is_some_and(|log_in| log_in.role == Role::CryptoUser && object.owner() == log_in.user);
-    if hidden || !own || object.has_quorum() || context.is_restricted() {
-        return Err(Error::AttributeSensitive(number));
-    }
-
-    let key = access::open(context, object)?;
-    let value = material::secret_value(&key, attribute).ok_or(unknown)?;
-    key_use::count_reading(context, object);
     Ok(value.expose().to_vec())
 }
 

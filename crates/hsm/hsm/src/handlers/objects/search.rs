@@ -11,10 +11,12 @@ use casemate_protocol::{
     Attribute, AttributeType, Error, ObjectClass, Role, Template, limits as wire,
 };
 
-use super::access::{conceals, may_see};
+use super::access::{may_see, open_uncached};
+use super::readable::{self, Readable};
 use crate::limits;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
+use crate::sealing::keyring::Keyring;
 use crate::state::State;
 use crate::state::login::LogIn;
 use crate::state::objects::object::Object;
@@ -22,7 +24,10 @@ use crate::state::objects::object::Object;
 /// A search in progress.
 struct Search {
     state: Arc<State>,
+    keyring: Arc<Keyring>,
     log_in: Option<Arc<LogIn>>,
+    /// Without contact, a strict key cannot be unsealed.
+    has_contact: bool,
     template: Template,
     class: Option<ObjectClass>,
     /// The attributes to return, or `None` for object numbers only.
@@ -65,7 +70,9 @@ pub(crate) fn find(context: &Context<'_>, request: FindObjects) -> Result<Outcom
     let limit = usize::try_from(request.limit).unwrap_or(usize::MAX);
     let mut search = Search {
         state: Arc::clone(context.state),
+        keyring: Arc::clone(context.keyring),
         log_in: context.log_in.map(Arc::clone),
+        has_contact: context.contact.is_held(),
         template,
         class,
         wanted: (!numbers).then(|| known.collect()),
@@ -75,7 +82,7 @@ pub(crate) fn find(context: &Context<'_>, request: FindObjects) -> Result<Outcom
         bytes: 0,
     };
 
-    if search.scan(limits::SEARCHED_IN_PLACE) {
+    if !search.may_unseal() && search.scan(limits::SEARCHED_IN_PLACE) {
         return Ok(Outcome::answer(Answer::Found(search.found)));
     }
     Ok(Outcome::offload(move || {
@@ -101,9 +108,7 @@ impl Search {
                 return false;
             }
             self.after = object.number().0;
-            let log_in = self.log_in.as_deref();
-            if !may_see(&state, log_in, object) || !matches(&state, log_in, object, &self.template)
-            {
+            if !may_see(&state, self.log_in.as_deref(), object) || !self.matches(object) {
                 continue;
             }
 
@@ -121,6 +126,43 @@ impl Search {
             }
         }
         true
+    }
+
+    /// Whether the search can have to unseal keys, which is too slow for a worker.
+    fn may_unseal(&self) -> bool {
+        let class = self.class.unwrap_or(ObjectClass::PrivateKey);
+        let mut attributes = self.template.attributes.iter().filter_map(|it| it.attribute().ok());
+        attributes.any(|attribute| attribute.may_need_key(class))
+    }
+
+    /// Whether the caller can read every attribute of the template from an object.
+    fn matches(&self, object: &Object) -> bool {
+        if self.template.attributes.is_empty() {
+            return true;
+        }
+
+        // A key is unsealed only if everything else matches.
+        let (header, log_in) = (object.header(), self.log_in.as_deref());
+        let mut in_key = Vec::new();
+        for entry in &self.template.attributes {
+            match readable::locate(&self.state, log_in, (object, &header), entry.number) {
+                Ok(Readable::Value(value)) if value == entry.value => {}
+                Ok(Readable::InKey(attribute)) => in_key.push((attribute, &entry.value)),
+                Ok(Readable::Value(_)) | Err(_) => return false,
+            }
+        }
+        if in_key.is_empty() {
+            return true;
+        }
+        if !self.has_contact && self.state.needs_contact_for(object) {
+            return false;
+        }
+
+        open_uncached(&self.keyring, object).is_ok_and(|key| {
+            in_key.into_iter().all(|(attribute, wanted)| {
+                readable::of_key(&key, attribute).is_some_and(|value| value.expose() == wanted)
+            })
+        })
     }
 
     fn describe(&self, object: &Object, wanted: &BTreeSet<AttributeType>) -> FoundObject {
@@ -146,20 +188,4 @@ impl Search {
             owner: owner.unwrap_or_default(),
         }
     }
-}
-
-/// Whether an object has every attribute of the template. Secret values never match, so a search is not an oracle.
-fn matches(state: &State, log_in: Option<&LogIn>, object: &Object, template: &Template) -> bool {
-    if template.attributes.is_empty() {
-        return true;
-    }
-    if template.attributes.iter().any(|entry| conceals(state, log_in, object, entry.number)) {
-        return false;
-    }
-    let header = object.header();
-    template.attributes.iter().all(|entry| {
-        entry.attribute().is_ok_and(|attribute| {
-            header.visible(object.number(), attribute).as_deref() == Some(entry.value.as_slice())
-        })
-    })
 }
