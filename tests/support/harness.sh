@@ -74,6 +74,30 @@ start_cluster() {
         */clients/guides/* | */clients/cloudhsm-cli | */clients/sdk) : "${CLUSTER_KIND:=production}" ;;
     esac
     "start_${CLUSTER_KIND:=dev}_cluster" >"$OUT" 2>&1
+    [[ $here/$CLUSTER_KIND != */clients/guides/*/production ]] || add_neighbor >"$OUT" 2>&1
+}
+
+# A guide must work on a cluster that is in use, so another user has keys and certificates of each type. Some have the
+# labels and ids that the guides choose.
+add_neighbor() {
+    local kind number=0 labels=(ca www signing) label commands=()
+    local kinds=('ec --curve prime256v1' 'rsa --modulus-size-bits 2048 --public-exponent 65537' 'ec --curve secp384r1' 'ml-dsa --mldsa-algorithm ML-DSA-44')
+    [[ ${CLUSTER_MODE:-} == fips ]] || kinds+=('ec --curve '{secp256k1,brainpoolP256r1,ed25519,x25519})
+    as_admin user create --username neighbor --role crypto-user --password letmein-neighbor
+
+    for kind in "${kinds[@]}"; do
+        label=${labels[number]:-neighbor-$number} number=$((number + 1))
+        commands+=("key generate-asymmetric-pair $kind --public-label $label --private-label $label --public-attributes id=0x0$number --private-attributes id=0x0$number")
+    done
+    commands+=("key generate-symmetric "{aes,generic-secret}" --label neighbor --key-length-bytes 32")
+    for kind in rsa:2048 'ec -pkeyopt ec_paramgen_curve:P-256' ed25519; do
+        label=neighbor-${kind%%[: ]*}
+        # shellcheck disable=SC2086  # an algorithm with its options
+        openssl req -x509 -newkey $kind -nodes -subj "/CN=$label" -keyout "$WORK/$label.pem" -out "$WORK/$label.crt"
+        cat "$WORK/$label.crt" >>"$WORK/$label.pem"
+        commands+=("key import private-key --path $WORK/$label.pem --label $label")
+    done
+    printf '%s\n' "${commands[@]}" | CASEMATE_ROLE=crypto-user CASEMATE_PIN=neighbor:letmein-neighbor casemate interactive
 }
 
 as_admin() { CASEMATE_ROLE=admin CASEMATE_PIN=$ADMIN_PIN casemate "$@"; }
