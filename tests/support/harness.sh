@@ -80,10 +80,12 @@ start_cluster() {
 # A guide must work on a cluster that is in use, so another user has keys and certificates of each type. Some have the
 # labels and ids that the guides choose.
 add_neighbor() {
-    local kind number=0 labels=(ca www signing) label commands=()
+    local kind number=0 labels=(ca www signing) label commands=("login --username neighbor --role crypto-user --password letmein-neighbor")
     local kinds=('ec --curve prime256v1' 'rsa --modulus-size-bits 2048 --public-exponent 65537' 'ec --curve secp384r1' 'ml-dsa --mldsa-algorithm ML-DSA-44')
     [[ ${CLUSTER_MODE:-} == fips ]] || kinds+=('ec --curve '{secp256k1,brainpoolP256r1,ed25519,x25519})
     as_admin user create --username neighbor --role crypto-user --password letmein-neighbor
+    # The quick run keeps the default, which hides other users' objects.
+    ((!${CONDITIONS:-0})) || as_admin cluster settings --public-objects certificates
 
     for kind in "${kinds[@]}"; do
         label=${labels[number]:-neighbor-$number} number=$((number + 1))
@@ -97,7 +99,7 @@ add_neighbor() {
         cat "$WORK/$label.crt" >>"$WORK/$label.pem"
         commands+=("key import private-key --path $WORK/$label.pem --label $label")
     done
-    printf '%s\n' "${commands[@]}" | CASEMATE_ROLE=crypto-user CASEMATE_PIN=neighbor:letmein-neighbor casemate interactive
+    printf '%s\n' "${commands[@]}" | casemate interactive
 }
 
 as_admin() { CASEMATE_ROLE=admin CASEMATE_PIN=$ADMIN_PIN casemate "$@"; }
