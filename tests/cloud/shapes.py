@@ -55,6 +55,10 @@ def check_xml(element, shape, ignored=()):
         for name, child in children:
             assert name == shape.member.serialization.get("name", "member"), f"{shape.name}: {name}"
             check_xml(child, shape.member)
+    elif shape.type_name == "map":
+        for name, entry in children:
+            assert [name, *(it.tag.split("}")[-1] for it in entry)] == ["entry", "key", "value"], shape.name
+            check_xml(entry[1], shape.value)
     elif shape.type_name == "structure":
         members = {member.serialization.get("name", name): member for name, member in shape.members.items()}
         for name, child in children:

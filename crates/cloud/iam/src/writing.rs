@@ -120,5 +120,7 @@ pub(crate) async fn confirm_entities(
     if stored.len() == cached.len() && stored.iter().all(|it| cached.get(&it.id()) == Some(&it)) {
         return Ok(());
     }
-    Err(Error::unavailable("Permissions changed while the call was in progress. Try again."))
+
+    cached.into_values().for_each(|entity| transaction.evict(entity));
+    Err(Error::unavailable("Permissions have just changed. Try again."))
 }

@@ -33,9 +33,10 @@ pub(crate) fn reads_to_insert(key: &Key) -> Reads {
 /// cached policy, so a caller whom the new policy removes could otherwise still overwrite it.
 pub(crate) async fn reload(tx: &mut Transaction, key: &Key) -> Result<Key> {
     let stored: Key = tx.get(&key.id()).await?.ok_or_else(|| key_not_found(&key.arn()))?;
-    ensure(stored.policy == key.policy, || {
-        Error::unavailable("The key policy changed while the call was in progress. Try again.")
-    })?;
+    if stored.policy != key.policy {
+        tx.evict(key);
+        return Err(Error::unavailable("The key policy has just changed. Try again."));
+    }
     Ok(stored)
 }
 

@@ -26,6 +26,7 @@ pub use self::group::Outcome;
 pub(crate) use self::group::Waiting;
 use self::session::{Session, Source};
 use crate::engine::{Access, Boxed, Connection, Engine, Statement};
+use crate::journal::Change;
 use crate::presumption::Attempt;
 use crate::reads::Fetched;
 use crate::records::{BATCH_ROWS, Selection, Stored, placeholders};
@@ -84,6 +85,13 @@ impl Transaction {
         self.prefetch(&premises.names()).await?;
         let holds = premises.rows().all(|(table, id, row)| self.session.row(table, id) == row);
         if holds { Ok(()) } else { Err(Error::Outdated) }
+    }
+
+    /// Evicts a record from this process's caches, because the transaction has found it changed.
+    /// A repeated call then need not wait for the next poll.
+    pub fn evict<R: Record>(&self, cached: &R) {
+        let change = Change { table: R::TABLE.into(), id: cached.id(), scope: cached.scope() };
+        self.database.shared.feed.publish(Some(&[change]));
     }
 
     /// Fetches `reads` in one round trip, so that their later use needs none.

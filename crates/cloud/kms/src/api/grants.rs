@@ -188,7 +188,7 @@ async fn store(request: &Request<'_>, key: &Key, grant: &Grant) -> Result<Transa
     let reads = Reads::default().written_by(&writes).likely_absent();
     let reads = reads.record::<Key>(key.id()).quota(of_key.clone());
     let mut tx = request.join(&key.account, reads).await?;
-    storage::reload(&mut tx, key).await?;
+    storage::reload(&mut tx, key).await?.require_enabled()?;
 
     let existing = tx.get::<Grant>(&grant.id).await?;
     if existing.is_none() {

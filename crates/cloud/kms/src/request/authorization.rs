@@ -76,7 +76,8 @@ impl Request<'_> {
 
     /// Decides on access to `key` by the policies and the key's grants, without recording anything.
     ///
-    /// The database is read only if the cached data denies the request, and a grant could allow it.
+    /// The database is read only if the cached data denies the request and a grant could allow it,
+    /// or if a grant allows another.
     pub(super) async fn decide(
         &self,
         key: &LoadedKey,
@@ -84,7 +85,16 @@ impl Request<'_> {
         oversized: Oversized,
     ) -> Result<Decision> {
         let steps = self.call.budget().remaining();
-        let cached = self.best_cached_grant(key, &permission);
+        let mut cached = self.best_cached_grant(key, &permission);
+
+        // A new grant would outlast the one that allows it, which another front end may just have
+        // revoked.
+        if cached > PrincipalMatch::None && permission.new_grant.is_some() {
+            unless_too_large(self.kms.grants.latest(&key.id()).await)?;
+            self.call.budget().rewind(steps);
+            cached = self.best_cached_grant(key, &permission);
+        }
+
         let decision = self.decide_granted(key, permission, cached);
         if !(decision.as_ref().is_err_and(Denial::yields_to_grant) && key.may_have_grants()) {
             return Ok(decision);
