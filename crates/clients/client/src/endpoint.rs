@@ -39,6 +39,8 @@ struct Connections {
     failure: Option<AttemptError>,
     /// Whether its outage has been logged.
     outage_logged: bool,
+    /// When this client last closed the connections itself.
+    dropped: Option<Instant>,
 }
 
 /// The state of an HSM's connections, from which maintenance picks its next task.
@@ -157,6 +159,7 @@ impl Endpoint {
     pub(crate) fn drop_links_opened_by(&self, time: Instant) {
         let mut connections = lock(&self.connections);
         connections.failure = None;
+        connections.dropped = Some(Instant::now());
         let links = Vec::from_iter(connections.links.extract_if(.., |it| it.opened() <= time));
         drop(connections);
         links.iter().for_each(|link| link.close());
@@ -172,12 +175,20 @@ impl Endpoint {
         !connections.configured
     }
 
-    /// Records a failure. The outage is logged once, if `others` are serving.
-    pub(crate) fn record_failure(&self, failure: AttemptError, others: bool) {
+    pub(crate) fn was_dropped_since(&self, time: Instant) -> bool {
+        lock(&self.connections).dropped >= Some(time)
+    }
+
+    /// Records a failure. It is logged once, if it is a `partial_outage`.
+    pub(crate) fn record_failure(&self, failure: AttemptError, partial_outage: bool) {
         let mut connections = lock(&self.connections);
         // An HSM that rejects an expired ticket is reachable.
         let is_reachable = matches!(failure, AttemptError::Refused(Error::TicketInvalid));
-        if others && !is_reachable && !connections.outage_logged && !connections.hsm.is_empty() {
+        if partial_outage
+            && !is_reachable
+            && !connections.outage_logged
+            && !connections.hsm.is_empty()
+        {
             connections.outage_logged = true;
             tracing::warn!(cause = %failure, "an HSM is unreachable; using the others");
         }

@@ -119,6 +119,9 @@ impl Client {
         };
         // A call that has its own work only polls a task that another call started.
         let begins = matches!(maintenance.task, Task::None);
+        if begins {
+            maintenance.begun = Some((Instant::now(), self.log_in_number()));
+        }
         let stays = begins || budget > BACKGROUND_BUDGET;
         let until = Instant::now() + if stays { budget } else { Duration::ZERO };
         loop {
@@ -158,7 +161,12 @@ impl Client {
         }
         maintenance.name.mark_failed();
         self.hsms.failed(hsm, now);
-        endpoint.record_failure(failure, self.hsms.is_any_ready());
+
+        // A logout ends the tasks that are under way, which says nothing about the HSM.
+        let was_interrupted = maintenance.begun.is_some_and(|(time, log_in)| {
+            log_in != self.log_in_number() || endpoint.was_dropped_since(time)
+        });
+        endpoint.record_failure(failure, self.hsms.is_any_ready() && !was_interrupted);
     }
 
     fn step(

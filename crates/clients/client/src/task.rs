@@ -15,6 +15,8 @@ pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct Maintenance {
     pub(crate) task: Task,
+    /// When the task began, and the number of the login at that time.
+    pub(crate) begun: Option<(Instant, u64)>,
     /// Whether a task has succeeded since the HSM was last marked ready.
     pub(crate) succeeded: bool,
     /// When the HSM last answered a health check.
