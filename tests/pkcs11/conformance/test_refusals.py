@@ -49,6 +49,7 @@ def limits(t):
     default = t.new("GenerateKey", AES, VALUE_LEN=16)
     yield "wrapping under a key with the defaults", outcome(t.output, "WrapKey", KW, default, key)
     yield "a long label", outcome(t.secret, LABEL=bytes(5000))
+    yield "a large data object", outcome(t.new, "CreateObject", CLASS=p11.CKO_DATA, VALUE=bytes(2_000_000))
     yield "ECB with an IV", outcome(t.once, "Encrypt", mechanism("AES_ECB", bytes(16)), key, bytes(16))
     yield "ECB", outcome(t.once, "Encrypt", ECB, key, bytes(16))
 

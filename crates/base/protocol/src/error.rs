@@ -41,6 +41,10 @@ fn invalid_value(number: u64) -> String {
     use crate::attributes::ValueForm;
 
     let name = attribute(number);
+    if number == AttributeType::PublicExponent.number() {
+        return format!("the value of the attribute {name} is not valid: use 65537");
+    }
+
     let is_free = |it: &AttributeType| {
         matches!(
             it.row().form,
@@ -292,7 +296,7 @@ pub enum Error {
     #[error("the key's attribute {} does not permit this", attribute(*.0))]
     KeyFunctionNotPermitted(u64),
     #[error(
-        "the size of the key is out of range for its type; a generated RSA key has 2,048 to 4,096 bits in steps of 256, and a generic secret at most 1,024 bytes"
+        "the size of the key is out of range for its type; an AES key has 16, 24 or 32 bytes, a generated RSA key 2,048 to 4,096 bits in steps of 256, and a generic secret at most 1,024 bytes. AES key wrap without padding needs a multiple of 8 bytes"
     )]
     KeySizeRange,
     #[error("the key is not extractable (CKA_EXTRACTABLE is false)")]

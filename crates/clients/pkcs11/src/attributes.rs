@@ -8,6 +8,7 @@ use cryptoki_sys as ck;
 
 use crate::abi::{self, Places};
 use crate::code::{Code, Result};
+use crate::refusals;
 use crate::ulong::{narrow, widen};
 
 /// A larger attribute count is treated as a bad argument.
@@ -46,7 +47,10 @@ pub(crate) unsafe fn read(
 unsafe fn read_value(entry: &ck::CK_ATTRIBUTE) -> Result<Vec<u8>> {
     let invalid = Code::ATTRIBUTE_VALUE_INVALID;
     if entry.ulValueLen > narrow(limits::OBJECT_BYTES_MAX) {
-        return Err(invalid);
+        let (number, limit) = (entry.type_, limits::OBJECT_BYTES_MAX);
+        return Err(
+            invalid.because(format_args!("the attribute {number:#x} exceeds {limit} bytes"))
+        );
     }
     let form = form(entry.type_);
     if form == ValueForm::Template {
@@ -142,7 +146,12 @@ impl Wanted {
         let mut outcome = Ok(());
         for (entry, answer) in self.entries.iter_mut().zip(answers) {
             let written = match answer {
-                Err(refusal) => Err(Code::from(*refusal)),
+                Err(refusal) => {
+                    if matches!(refusal, Refusal::AttributeSensitive(_)) {
+                        refusals::inform(refusal);
+                    }
+                    Err(Code::from(*refusal))
+                }
                 // SAFETY: `new`'s caller guarantees every buffer of the template.
                 Ok(value) => unsafe { write_value(entry, value) },
             };

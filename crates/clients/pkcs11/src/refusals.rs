@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use casemate_sdk::Refusal;
+use cryptoki_sys as ck;
+
+use crate::ulong::widen;
 
 /// Limits each cause to one line a minute, because programs may retry in a loop. It takes no lock, which a forked
 /// child could find held.
@@ -57,6 +60,10 @@ pub(crate) fn of_hsm(cause: &Refusal) {
         | Refusal::ObjectNotFound
         | Refusal::PasswordIncorrect
         | Refusal::AlreadyLoggedIn => inform(cause),
+        // NSS tries its own attributes on every token, and then does without.
+        Refusal::AttributeTypeInvalid(number) if *number >= widen(ck::CKA_VENDOR_DEFINED) => {
+            inform(cause)
+        }
         Refusal::MechanismNotApproved(_)
         | Refusal::ParameterNotApproved(_)
         | Refusal::KeyNotApproved(_) => warn(format_args!(
