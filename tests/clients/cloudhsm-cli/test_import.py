@@ -69,8 +69,9 @@ def test_a_certificate_is_attached_to_a_generated_key_and_renewed(hsm, alice):
 @pytest.mark.parametrize("kind", ["ec --curve secp256r1", "ec --curve ed25519", "rsa --modulus-size-bits 2048 --public-exponent 65537"])
 def test_both_halves_get_the_certificates_id_whatever_their_labels(alice, kind):
     label = "pair-" + kind.split()[2]
-    for name in (label, f"{label}-other"):
-        alice(f"key generate-asymmetric-pair {kind} --public-label {name}-pub --private-label {name}")
+    own_id = "--public-attributes id=0x08" if label == "pair-ed25519" else ""
+    for name, options in [(label, own_id), (f"{label}-other", "")]:
+        alice(f"key generate-asymmetric-pair {kind} --public-label {name}-pub --private-label {name} {options}")
     issue("ca")
     request = openssl("req -new -key ca.key -subj /CN=site")
     openssl(f"x509 -req -force_pubkey {alice.public_key(f'{label}-pub')} -CA ca.crt -CAkey ca.key -set_serial 1 -out site.crt", request)

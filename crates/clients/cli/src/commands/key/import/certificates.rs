@@ -117,12 +117,18 @@ fn owned(client: &Client, filter: Attributes) -> Result<Vec<Object>> {
     Ok(objects)
 }
 
-/// Finds the public halves of a private key, whatever their labels, that lack an id and can get one.
-fn public_keys_without_id(client: &Client, key: &Object) -> Result<Vec<Object>> {
+/// Returns a private key and then its modifiable public halves, whatever their labels, each with its id.
+fn halves(client: &Client, key: &Object) -> Result<Vec<(Object, Vec<u8>)>> {
     let spki = client.attribute(key, AttributeType::PublicKeyInfo)?;
-    let filter = Attributes::new().class(ObjectClass::PublicKey).id([]);
+    let filter = Attributes::new().class(ObjectClass::PublicKey);
     let filter = filter.with_flag(AttributeType::Modifiable, true);
-    owned(client, filter.with_bytes(AttributeType::PublicKeyInfo, spki.to_vec()))
+    let public = owned(client, filter.with_bytes(AttributeType::PublicKeyInfo, spki.to_vec()))?;
+
+    let with_id = |half: Object| {
+        let id = client.attribute(&half, AttributeType::Id)?.to_vec();
+        Ok((half, id))
+    };
+    [key.clone()].into_iter().chain(public).map(with_id).collect()
 }
 
 /// The SubjectPublicKeyInfo of a certificate.
@@ -151,22 +157,27 @@ impl Certificate {
         let chain = key_reader(self.passphrase_file.as_deref()).chain(&self.path, &[])?;
         let spki = public_key_of(chain.all().next().unwrap_or_default())?;
         let key = self.private_key(client, &spki)?;
-        let own_id =
-            key.as_ref().map(|key| client.attribute(key, AttributeType::Id)).transpose()?;
-        let own_id = own_id.filter(|id| !id.is_empty());
-        let id = own_id.as_ref().map_or_else(|| identifier(&spki), |id| Ok(id.to_vec()))?;
+        let halves = key.as_ref().map(|key| halves(client, key)).transpose()?.unwrap_or_default();
+        let own_id = halves.iter().map(|(_, id)| id).find(|id| !id.is_empty());
+        let id = own_id.map_or_else(|| identifier(&spki), |id| Ok(id.clone()))?;
 
         let mut batch = Batch::new(client);
         let stored = batch.chain(&chain, label, &id)?;
         let mut superseded = Vec::new();
-        if let Some(key) = &key {
+        if key.is_some() {
             superseded = batch.key_store_chain(Some(&chain), label)?;
             superseded.extend(self.of_same_key(client, ObjectClass::Certificate, &spki)?);
             superseded.retain(|old| stored.iter().all(|new| new.reference() != old.reference()));
-            let unnamed = own_id.is_none().then(|| key.clone());
-            for mut half in unnamed.into_iter().chain(public_keys_without_id(client, key)?) {
-                client.set_attributes(&mut half, Attributes::new().id(id.as_slice()))?;
-            }
+        }
+        for (mut half, _) in halves.into_iter().filter(|(_, id)| id.is_empty()) {
+            client.set_attributes(&mut half, Attributes::new().id(id.as_slice())).map_err(
+                |error| {
+                    failed(format!(
+                        "cannot give key {} the certificate's id: {error}",
+                        reference(&half)
+                    ))
+                },
+            )?;
         }
         batch.commit();
         superseded.iter().try_for_each(|old| client.destroy(old))?;
