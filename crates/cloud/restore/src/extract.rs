@@ -71,7 +71,13 @@ pub fn run(
             .context(directory.display())
     })?;
 
-    let found = source.download(configured.as_ref(), &runtime, &downloads, report);
+    let found = DirBuilder::new().mode(0o700).create(&downloads).context(format!(
+        "this command continues as the service's user, who cannot reach {}: name a new directory \
+         in /dev/shm or /var/tmp",
+        directory.display()
+    ));
+    let found =
+        found.and_then(|()| source.download(configured.as_ref(), &runtime, &downloads, report));
     if let Err(error) = found.and_then(write) {
         return with_operators_files(|| {
             remove_downloads(directory);
