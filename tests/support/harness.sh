@@ -78,9 +78,10 @@ start_cluster() {
 }
 
 # A guide must work on a cluster that is in use, so another user has keys and certificates of each type. Some have the
-# labels and ids that the guides choose.
+# labels, ids and subjects that the guides would choose.
 add_neighbor() {
     local kind number=0 labels=(ca www signing) label commands=("login --username neighbor --role crypto-user --password letmein-neighbor")
+    local subjects=('Release signing' 'Example authority' www.example.com)
     local kinds=('ec --curve prime256v1' 'rsa --modulus-size-bits 2048 --public-exponent 65537' 'ec --curve secp384r1' 'ml-dsa --mldsa-algorithm ML-DSA-44')
     [[ ${CLUSTER_MODE:-} == fips ]] || kinds+=('ec --curve '{secp256k1,brainpoolP256r1,ed25519,x25519})
     as_admin user create --username neighbor --role crypto-user --password letmein-neighbor
@@ -92,10 +93,12 @@ add_neighbor() {
         commands+=("key generate-asymmetric-pair $kind --public-label $label --private-label $label --public-attributes id=0x0$number --private-attributes id=0x0$number")
     done
     commands+=("key generate-symmetric "{aes,generic-secret}" --label neighbor --key-length-bytes 32")
+
+    number=0
     for kind in rsa:2048 'ec -pkeyopt ec_paramgen_curve:P-256' ed25519; do
         label=neighbor-${kind%%[: ]*}
         # shellcheck disable=SC2086  # an algorithm with its options
-        openssl req -x509 -newkey $kind -nodes -subj "/CN=$label" -keyout "$WORK/$label.pem" -out "$WORK/$label.crt"
+        openssl req -x509 -newkey $kind -nodes -subj "/CN=${subjects[number++ % 3]}" -set_serial 1 -keyout "$WORK/$label.pem" -out "$WORK/$label.crt"
         cat "$WORK/$label.crt" >>"$WORK/$label.pem"
         commands+=("key import private-key --path $WORK/$label.pem --label $label")
     done
