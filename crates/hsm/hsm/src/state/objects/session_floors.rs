@@ -368,7 +368,8 @@ mod tests {
                 let [owner, index, generation, ..] = random.to_be_bytes().map(usize::from);
                 let (owner, index) = (owner % 2, index % 40);
                 let key = ([LOG_IN, OTHER][owner], object(index as u64));
-                let floor = if generation < 80 { Generation(generation as u64) } else { DESTROYED };
+                let floor =
+                    if generation < 80 { Generation(1 + generation as u64) } else { DESTROYED };
                 if floor == DESTROYED {
                     floors.destroy(key, Time(100));
                 } else {
