@@ -33,6 +33,8 @@ def claim_to_join(cloud, address, member, cluster_key_sha256):
     client = cloud.directory / "rogue.pem"
     client.write_bytes(certificate.public_bytes(Encoding.PEM) + key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     context = ssl.create_default_context(cadata=authority["certificate"])
+    # Only Casemate connects to this port, and its internal certificates have no authority key identifier.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.load_cert_chain(client)
     # The field numbers of crates/base/protocol/src/messages/host.rs.
     request = message({100: "rogue", 102: {1: "rogue", 2: "rogue", 4: "a", 8: {1: f"{member}:2224"}, 20: {3: cluster_key_sha256}}})
