@@ -62,7 +62,7 @@ pub(crate) fn of_hsm(cause: &Refusal) {
         | Refusal::AlreadyLoggedIn => inform(cause),
         // NSS tries its own attributes on every token, and then does without.
         Refusal::AttributeTypeInvalid(number) if *number >= widen(ck::CKA_VENDOR_DEFINED) => {
-            inform(cause)
+            inform(cause);
         }
         Refusal::MechanismNotApproved(_)
         | Refusal::ParameterNotApproved(_)
