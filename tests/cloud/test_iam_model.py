@@ -16,6 +16,7 @@ DOCUMENT = policy({"Action": "*", "Resource": "*"})
 TRUST = policy({"Principal": "*", "Action": "sts:*"})
 # The members whose constraints differ, which the manual lists. test_web_identity.py has the unsigned operation.
 OTHERWISE = {"AssumeRoleWithWebIdentity", "SimulatePrincipalPolicy", "Marker", "ContextProvider", "IdentityCenterInstanceArn", "MaxSigninSessionDuration", "AssignmentStatus"}
+OTHERWISE |= {"GenerateServiceLastAccessedDetails"}
 ANY_CHARACTER = {"Description", "PolicyDocument", "AssumeRolePolicyDocument", "Policy", "RoleArn", "arn"}
 
 

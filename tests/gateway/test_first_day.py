@@ -157,6 +157,7 @@ def test_a_mistake_is_answered_with_its_remedy(shell, line, code, remedy):
 def test_hints_stay_out_of_what_scripts_read(shell):
     line = f"{AES} --key-length-bytes 256"
     message = "the size of the key is out of range for its type; "
-    message += "a generated RSA key has 2,048 to 4,096 bits in steps of 256, and a generic secret at most 1,024 bytes"
+    message += "an AES key has 16, 24 or 32 bytes, a generated RSA key 2,048 to 4,096 bits in steps of 256, "
+    message += "and a generic secret at most 1,024 bytes. AES key wrap without padding needs a multiple of 8 bytes"
     assert shell(f"{line} --json").stdout == f'{{"error_code":1,"data":"{message}"}}\n'
     assert shell(f"CASEMATE_PROFILE=cloudhsm {line}").stderr == ""

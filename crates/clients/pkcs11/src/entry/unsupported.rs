@@ -37,7 +37,7 @@ pub(crate) unsafe extern "C" fn C_InitPIN(
     _pin: ck::CK_UTF8CHAR_PTR,
     _pin_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    let cause = "C_InitPIN is not supported: an admin runs `casemate user create`";
+    let cause = "C_InitPIN is not supported: admins create users, as `casemate user --help` shows";
     enter(|_| Err(Code::FUNCTION_NOT_SUPPORTED.because(cause)))
 }
 

@@ -15,8 +15,8 @@ const RESTORE: &str = "restore the cluster from before that: stop the front ends
 
 /// How root lets a pool's hosts accept a recovery key. No message gives the fingerprint, because a
 /// thief may have put their own key into the credentials.
-pub const NAME_RECOVERY_KEY: &str = "run `casemate-cloud pool fingerprint FILE` on your \
-    own file of the newest recovery key, and make the output the only line of \
+pub const NAME_RECOVERY_KEY: &str = "run `casemate-cloud pool fingerprint recovery.pub` with \
+    your own file of the newest recovery key, and make the output the only line of \
     /etc/casemate/pool/recipients on each host (if that does not help, someone has changed the \
     key in the credentials)";
 

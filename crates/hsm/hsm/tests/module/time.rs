@@ -94,8 +94,9 @@ fn destroyed_session_key_stays_invalid_until_its_login_ends() {
     let key = session_key(&mut hsm, &mut first);
     assert!(matches!(encrypt(&mut hsm, &mut first, &key), Answer::Data(_)));
     expect_done(first.ask(&mut hsm, Ask::DestroyObject(key.clone())));
-    // Enough floors to outweigh the other growth of the snapshot.
+    // Enough floors to outweigh the other growth of the snapshot. The keys that stay keep them from becoming one range.
     for _ in 0..20 {
+        session_key(&mut hsm, &mut first);
         let more = session_key(&mut hsm, &mut first);
         expect_done(first.ask(&mut hsm, Ask::DestroyObject(more)));
     }
