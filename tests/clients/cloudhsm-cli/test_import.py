@@ -74,7 +74,7 @@ def test_both_halves_get_the_certificates_id_whatever_their_labels(alice, kind):
         alice(f"key generate-asymmetric-pair {kind} --public-label {name}-pub --private-label {name} {options}")
     issue("ca")
     request = openssl("req -new -key ca.key -subj /CN=site")
-    openssl(f"x509 -req -force_pubkey {alice.public_key(f'{label}-pub')} -CA ca.crt -CAkey ca.key -set_serial 1 -out site.crt", request)
+    openssl(f"x509 -req -force_pubkey {alice.public_key(label)} -CA ca.crt -CAkey ca.key -set_serial 1 -out site.crt", request)
 
     alice(f"key import certificate --path site.crt --label {label}")
     (certificate,) = alice(f"key list -v --filter attr.class=certificate attr.label={label}")["matched_keys"]
