@@ -78,7 +78,7 @@ def test_both_halves_get_the_certificates_id_whatever_their_labels(alice, kind):
 
     alice(f"key import certificate --path site.crt --label {label}")
     (certificate,) = alice(f"key list -v --filter attr.class=certificate attr.label={label}")["matched_keys"]
-    assert sorted(alice.labels(f"attr.id={certificate['attributes']['id']}")) == [label, label, f"{label}-pub"]
+    assert sorted(alice.labels(f"attr.id={certificate['attributes']['id']}")) == [label, f"{label}-pub"]
 
 
 @pytest.mark.parametrize("kind", [EC, "ed25519"])
