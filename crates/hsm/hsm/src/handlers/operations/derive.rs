@@ -8,6 +8,7 @@
     reason = "variants of other families, including future ones, are all handled alike"
 )]
 
+use casemate_crypto::ec::Curve;
 use casemate_crypto::{Hash, Secret, kdf};
 use casemate_protocol::mechanisms::MechanismRow;
 use casemate_protocol::messages::{
@@ -107,14 +108,25 @@ pub(super) fn derive(context: &Context<'_>, request: &DeriveKey) -> Result<Outco
         }
     }
 
-    Ok(Outcome::offload(move || {
+    let is_inline = has_quick_agreement(&base.key);
+    let finish = move || {
         let derived = value(&base, other.as_ref(), mechanism.as_ref(), &target);
         let made = derived.and_then(|value| {
             let (draft, factory) = target.draft(&value, &base)?;
             factory.one(draft)
         });
         made.into()
-    }))
+    };
+    Ok(if is_inline { finish() } else { Outcome::offload(finish) })
+}
+
+/// Whether an agreement with this key costs little more than a hand-over to the thread pool.
+fn has_quick_agreement(key: &OpenKey) -> bool {
+    match key {
+        OpenKey::Ec(key) => key.curve() == Curve::P256,
+        OpenKey::X25519(_) => true,
+        _ => false,
+    }
 }
 
 /// The second key of a derivation, if it has one.
