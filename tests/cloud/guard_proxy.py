@@ -19,6 +19,7 @@ REWRITES = {
     "counts are not checked": (rb"AS found\) < \d+", b"AS found) >= 0"),
 }
 IN_THE_LOCKS_STATEMENT = "the guard is in the lock's statement"
+BEGIN_IS_REFUSED = "the server refuses the BEGIN before a guard"
 
 
 def messages(source):
@@ -47,7 +48,7 @@ class GuardProxy(LossyProxy):
 
     def __init__(self, server, address):
         self.weakness, self.loss_share, self.guarded, self.unanswered = None, 0, 0, 0
-        self.deaf = set()
+        self.deaf, self.refused = set(), 0
         # If `stalls` is set, the next write with a guard is held back until its front end has given up, and `resume` is set.
         self.stalls, self.resume, self.delivered = False, threading.Event(), threading.Event()
         super().__init__(server, address)
@@ -80,6 +81,10 @@ class GuardProxy(LossyProxy):
                 self.stalls = False
                 self.deliver_late(client, server, [(b"Q", held), message, *filter(None, incoming)])
                 break
+            if held and self.weakness == BEGIN_IS_REFUSED:
+                self.refused += is_guard
+                server.sendall(frame(b"Q", b"SELECT 1 / 0\0" if is_guard else held))
+                held = None
             if held:
                 if is_guard:
                     body = body.replace(b"END)", b"END), " + ACCOUNT_LOCK.search(held)[1])
@@ -92,7 +97,7 @@ class GuardProxy(LossyProxy):
             if has_guard and (kind, body) == (b"Q", b"COMMIT\0"):
                 self.note_commit(client)
 
-            if (self.stalls or self.weakness == IN_THE_LOCKS_STATEMENT) and kind == b"Q" and ACCOUNT_LOCK.search(body):
+            if (self.stalls or self.weakness in (IN_THE_LOCKS_STATEMENT, BEGIN_IS_REFUSED)) and kind == b"Q" and ACCOUNT_LOCK.search(body):
                 held = body
             elif message:
                 server.sendall(frame(kind, body))

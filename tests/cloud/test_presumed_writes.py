@@ -13,7 +13,7 @@ from dataclasses import replace
 
 import pytest
 from direct_calls import Connection
-from guard_proxy import IN_THE_LOCKS_STATEMENT, GuardProxy
+from guard_proxy import BEGIN_IS_REFUSED, IN_THE_LOCKS_STATEMENT, GuardProxy
 from kms_keys import create
 from postgres import Postgres
 from presumed_workload import FAST_COMMITS, KINDS, PAUSE_SECONDS, QUOTA, REVOCATION, SAME_CALL, SLOW_COMMITS, TAKEN_NAME, Episodes
@@ -132,6 +132,23 @@ def test_a_delayed_write_does_not_commit_after_its_call_has_failed(site):
     proxy.resume.set()
 
     assert proxy.delivered.wait(60)
+    restart(cloud)
+    assert kms.describe_key(**key)["KeyMetadata"]["KeyState"] == "Disabled"
+
+
+def test_a_write_whose_begin_is_refused_does_not_commit(site):
+    cloud, proxy = site
+    account = cloud.create_account()
+    kms, key = account.kms, {"KeyId": create(account.kms)}
+
+    def has_failed():
+        kms.disable_key(**key)
+        with weakened(proxy, BEGIN_IS_REFUSED), Connection(cloud.front_end) as connection:
+            connection.send(account.credentials, "kms:EnableKey", key, "refused")
+            return connection.receive()[0]
+
+    wait_for(has_failed)
+    assert proxy.refused
     restart(cloud)
     assert kms.describe_key(**key)["KeyMetadata"]["KeyState"] == "Disabled"
 

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use crate::engine::Purpose;
+use crate::journal::{self, Change};
 use crate::{
     Cache, Charge, Database, Error, Evict, LastKnown, Migration, Record, Schema, Sorted, Views,
 };
@@ -83,6 +85,31 @@ async fn a_write_invalidates_the_caches_of_both_front_ends() {
     assert!(caches[0].get("only").is_none());
     written.changed().await.unwrap();
     assert!(caches[1].get("only").is_none());
+}
+
+#[tokio::test]
+async fn a_value_that_was_reloaded_after_a_write_stays_cached() {
+    let (_directory, first, second) = front_ends().await;
+    // These writes pass through both feeds after everything that was written before them.
+    let settle = async || {
+        for (writer, reader) in [(&first, &second), (&second, &first)] {
+            writer.journal_head().await.unwrap();
+            let mut written = reader.watch(&["blobs"]);
+            let mut connection = writer.shared.pool.connection();
+            let marker = [Change::new("blobs", String::new(), String::new())];
+            connection.begin(Purpose::Write, "").await.unwrap();
+            journal::append(&mut connection, &marker).unwrap();
+            assert!(connection.commit().await.is_ok());
+            written.changed().await.unwrap();
+        }
+    };
+    settle().await;
+    let cache = Cache::new(&first, 8, &[("counters", Evict::Id)]);
+
+    first.put(&Counter(1)).await.unwrap();
+    cache.get_or_load("only", || async { Ok::<_, Error>(Some(1)) }).await.unwrap();
+    settle().await;
+    assert!(cache.get("only").is_some());
 }
 
 #[tokio::test]

@@ -57,6 +57,9 @@ pub(crate) struct Dialect {
     begin_write: &'static str,
     begin_bulk: &'static str,
     begin_snapshot: &'static str,
+    /// A condition that holds in a write transaction, and fails its statement outside one.
+    /// PostgreSQL would commit a pipelined write at once if it had refused the `BEGIN` before it.
+    pub(crate) in_write: &'static str,
     /// The column type of ids and scopes: text that sorts by its bytes.
     pub(crate) key_type: &'static str,
     pub(crate) bytes_type: &'static str,
@@ -86,6 +89,7 @@ const SQLITE: Dialect = Dialect {
     begin_write: "BEGIN IMMEDIATE",
     begin_bulk: "BEGIN IMMEDIATE",
     begin_snapshot: "BEGIN",
+    in_write: "true",
     key_type: "TEXT",
     bytes_type: "BLOB",
     now: "CAST(unixepoch('subsec') * 1000 AS INTEGER)",
@@ -106,7 +110,7 @@ const SQLITE: Dialect = Dialect {
 macro_rules! begin_durable {
     ($settings:literal) => {
         concat!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED; \
+            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL casemate.writes = on; \
              SELECT set_config('synchronous_commit', 'on', true) \
              WHERE current_setting('synchronous_commit') = 'off'; ",
             $settings
@@ -152,6 +156,7 @@ const POSTGRES: Dialect = Dialect {
                      SET LOCAL lock_timeout = '4s'; \
                      SET LOCAL idle_in_transaction_session_timeout = '5min'; \
                      SET LOCAL statement_timeout = '9s'",
+    in_write: "CAST(current_setting('casemate.writes') AS BOOLEAN)",
     key_type: "TEXT COLLATE \"C\"",
     bytes_type: "BYTEA",
     now: "CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT)",

@@ -12,6 +12,7 @@ use casemate_aws_wire::UnixMillis;
 use tokio::sync::watch;
 
 use super::position::records;
+use super::published::{Published, WriteId};
 use super::{Change, decode, latest};
 use crate::engine::{Connection, Dialect, Row, Statement};
 use crate::{Database, EngineError, Error, Result, lock};
@@ -35,6 +36,7 @@ pub(crate) struct Feed {
     /// another server or file. An outage alone does not clear it, because the next poll shows
     /// whether the journal still continues from the cursor.
     cursor: Mutex<Option<Arc<Cursor>>>,
+    published: Mutex<Published>,
     continuity: Mutex<Continuity>,
     opened: Instant,
     /// When the last successful poll began, in milliseconds since `opened`.
@@ -89,6 +91,7 @@ impl Feed {
         Self {
             subscribers: Mutex::default(),
             cursor: Mutex::default(),
+            published: Mutex::default(),
             continuity: Mutex::default(),
             opened: Instant::now(),
             confirmed: AtomicU64::new(0),
@@ -102,6 +105,11 @@ impl Feed {
 
     pub(crate) fn publish(&self, changes: Option<&[Change]>) {
         lock(&self.subscribers).retain(|subscriber| subscriber(changes));
+    }
+
+    /// Spares the poll from publishing a write again that this process has committed and published.
+    pub(crate) fn note_published(&self, write: WriteId) {
+        lock(&self.published).insert(write);
     }
 
     /// The point in the journal up to which every change has been published.
@@ -149,8 +157,13 @@ impl Feed {
     /// Publishes what was committed after the cursor, numbered or not.
     pub(crate) async fn poll(&self, connection: &mut Connection) -> Result<Polled> {
         let began = u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let tail = read_tail(connection, self.cursor().as_deref(), "").await?;
+        let earlier = std::mem::take(&mut *lock(&self.published));
+        let mut tail = read_tail(connection, self.cursor().as_deref(), "").await?;
         *lock(&self.clock) = Some((tail.time, Instant::now()));
+
+        if let Some(changes) = &mut tail.changes {
+            lock(&self.published).keep_new(&earlier, changes);
+        }
         if tail.changes.as_ref().is_none_or(|changes| !changes.is_empty()) {
             self.publish(tail.changes.as_deref());
         }

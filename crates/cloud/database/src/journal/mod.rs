@@ -20,6 +20,7 @@ pub(crate) mod feed;
 pub(crate) mod lost;
 pub(crate) mod position;
 mod publication;
+pub(crate) mod published;
 pub(crate) mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use casemate_aws_wire::{UnixMillis, ids};
 use serde::{Deserialize, Serialize};
 
+use self::published::WriteId;
 use crate::engine::{Connection, Engine, Purpose, Statement};
 use crate::locks::Exclude;
 use crate::{Database, Migration, Result, Schema};
@@ -96,19 +98,26 @@ pub(crate) fn schema(engine: Engine) -> &'static Schema {
 }
 
 /// Names a record or blob that was inserted, replaced or deleted.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) table: String,
     pub(crate) id: String,
     pub(crate) scope: String,
+    /// The transaction that made the change, if it is known and the only one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) write: Option<WriteId>,
 }
 
 impl Change {
+    pub(crate) fn new(table: &str, id: String, scope: String) -> Self {
+        Self { table: table.into(), id, scope, write: None }
+    }
+
     /// Creates the first entry of a revision. It holds the revision's time and a random id, so that
     /// no other history has a revision with the same content. It has the form of a change with an
     /// empty table name, so that release 0.3.0 can parse it.
     fn stamp(time: UnixMillis) -> Self {
-        Self { table: String::new(), id: ids::uuid(), scope: time.to_string() }
+        Self::new("", ids::uuid(), time.to_string())
     }
 
     pub(crate) fn stamped_time(&self) -> Option<UnixMillis> {
@@ -149,18 +158,31 @@ pub(crate) async fn latest(connection: &mut Connection) -> Result<i64> {
 /// latest revision. The transaction must hold the lock of `Exclude::Numbering` or
 /// `Exclude::Everyone`.
 pub(crate) async fn number_changes(connection: &mut Connection, own: &[Change]) -> Result<i64> {
-    let mut changes: BTreeSet<_> = own.iter().cloned().collect();
+    let mut changes = own.to_vec();
     for row in connection.fetch(Statement::new("DELETE FROM unsealed RETURNING records")).await? {
         changes.extend(decode(row.text(0)?)?);
     }
 
-    let changes: Vec<_> = changes.into_iter().collect();
+    let changes = without_repetitions(changes);
     let revisions: Vec<_> = changes.chunks(CHANGES_PER_REVISION).collect();
     if revisions.is_empty() {
         return latest(connection).await;
     }
 
     add_revisions(connection, &revisions).await
+}
+
+/// Sorts the changes, and keeps one for each record and scope.
+fn without_repetitions(changes: Vec<Change>) -> Vec<Change> {
+    let mut writes = BTreeMap::new();
+    for Change { table, id, scope, write } in changes {
+        let kept = writes.entry((table, id, scope)).or_insert(write);
+        kept.take_if(|kept| Some(*kept) != write);
+    }
+    writes
+        .into_iter()
+        .map(|((table, id, scope), write)| Change { table, id, scope, write })
+        .collect()
 }
 
 /// Appends one revision for each list of changes, prunes the oldest revisions, and returns the

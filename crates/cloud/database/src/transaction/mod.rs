@@ -90,7 +90,7 @@ impl Transaction {
     /// Evicts a record from this process's caches, because the transaction has found it changed.
     /// A repeated call then need not wait for the next poll.
     pub fn evict<R: Record>(&self, cached: &R) {
-        let change = Change { table: R::TABLE.into(), id: cached.id(), scope: cached.scope() };
+        let change = Change::new(R::TABLE, cached.id(), cached.scope());
         self.database.shared.feed.publish(Some(&[change]));
     }
 

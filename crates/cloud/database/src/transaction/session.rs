@@ -3,6 +3,7 @@
 
 use super::staged::Staged;
 use crate::engine::{Connection, Purpose, Statement};
+use crate::journal::published::WriteId;
 use crate::journal::{self, Change};
 use crate::locks::{Exclude, Turn, Writer, advisory_lock};
 use crate::presumption::{count_guard, row_guards, time_guard};
@@ -232,7 +233,8 @@ impl Session {
     /// statement, and the remembered rows are forgotten.
     pub(super) fn connection(&mut self) -> &mut Connection {
         let staged = std::mem::take(&mut self.staged);
-        for statement in staged.into_statements(&mut self.changes) {
+        for statement in staged.into_statements(self.writer.connection.dialect(), &mut self.changes)
+        {
             self.writer.connection.defer(statement);
         }
         (self.fetched, self.has_flushed) = (Fetched::default(), true);
@@ -245,7 +247,7 @@ impl Session {
         let mut bytes = 0;
         for row in self.connection().fetch(statement).await? {
             let (id, scope) = (row.text(0)?.into(), row.text(1)?.into());
-            self.changes.push(Change { table: table.into(), id, scope });
+            self.changes.push(Change::new(table, id, scope));
             bytes += usize::try_from(row.integer(2)?).unwrap_or(0);
         }
         Ok(bytes)
@@ -311,6 +313,8 @@ impl Session {
             return connection.rollback().await;
         }
 
+        let write = WriteId::random();
+        self.changes.iter_mut().for_each(|change| change.write = Some(write));
         if self.numbers_changes {
             Box::pin(journal::number_changes(connection, &self.changes)).await?;
         } else {
@@ -325,6 +329,9 @@ impl Session {
         let has_failed = committed.as_ref().is_err_and(Error::rules_out_commit);
         if !has_failed && self.writer.connection.has_sent() {
             self.database.shared.feed.publish(Some(&self.changes));
+        }
+        if committed.is_ok() {
+            self.database.shared.feed.note_published(write);
         }
         committed
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::Range;
-use crate::engine::Statement;
+use crate::engine::{Dialect, Statement};
 use crate::journal::Change;
 use crate::records::{BATCH_ROWS, Selection, Stored, placeholders};
 
@@ -116,7 +116,11 @@ impl Staged {
 
     /// Converts the staged writes to SQL statements, and appends their journal entries to
     /// `changes`. A row that moves to another scope gets an entry for both scopes.
-    pub(super) fn into_statements(self, changes: &mut Vec<Change>) -> Vec<Statement<'static>> {
+    pub(super) fn into_statements(
+        self,
+        dialect: &Dialect,
+        changes: &mut Vec<Change>,
+    ) -> Vec<Statement<'static>> {
         let mut statements = Vec::new();
         for (table, rows) in self.tables {
             let (mut puts, mut deletions) = (Vec::new(), Vec::new());
@@ -128,26 +132,27 @@ impl Staged {
                     None => deletions.extend(former_scope.is_some().then(|| id.clone())),
                 }
 
-                let change = |scope| Change { table: table.clone(), id: id.clone(), scope };
+                let change = |scope| Change::new(&table, id.clone(), scope);
                 changes.extend(former_scope.into_iter().chain(new_scope).map(change));
             }
 
-            statements.extend(batches(deletions, 1, |rows| delete(&table, rows)));
-            statements.extend(batches(puts, 3, |rows| upsert(&table, rows)));
+            statements.extend(batches(deletions, 1, |rows| delete(dialect, &table, rows)));
+            statements.extend(batches(puts, 3, |rows| upsert(dialect, &table, rows)));
         }
         statements
     }
 }
 
-fn delete(table: &str, rows: usize) -> String {
-    format!("DELETE FROM {table} WHERE id IN {}", placeholders(1, rows))
+fn delete(dialect: &Dialect, table: &str, rows: usize) -> String {
+    format!("DELETE FROM {table} WHERE id IN {} AND {}", placeholders(1, rows), dialect.in_write)
 }
 
-fn upsert(table: &str, rows: usize) -> String {
+fn upsert(dialect: &Dialect, table: &str, rows: usize) -> String {
     format!(
-        "INSERT INTO {table} (id, scope, body) VALUES {} \
+        "INSERT INTO {table} (id, scope, body) SELECT * FROM (VALUES {}) AS staged WHERE {} \
          ON CONFLICT (id) DO UPDATE SET scope = excluded.scope, body = excluded.body",
-        placeholders(rows, 3)
+        placeholders(rows, 3),
+        dialect.in_write
     )
 }
 
