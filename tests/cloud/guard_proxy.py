@@ -10,6 +10,7 @@ import threading
 from postgres import LossyProxy
 
 GUARD = b"SELECT abs(-9223372036854775807"
+CANCELLED = b"SELECT pg_cancel_backend(pg_backend_pid()), pg_sleep(1)\0"
 ACCOUNT_LOCK = re.compile(rb"SELECT (pg_advisory_xact_lock\(\d+\));")
 # Each is a pattern in the guard's text, and its replacement.
 REWRITES = {
@@ -83,7 +84,7 @@ class GuardProxy(LossyProxy):
                 break
             if held and self.weakness == BEGIN_IS_REFUSED:
                 self.refused += is_guard
-                server.sendall(frame(b"Q", b"SELECT 1 / 0\0" if is_guard else held))
+                server.sendall(frame(b"Q", CANCELLED if is_guard else held))
                 held = None
             if held:
                 if is_guard:
