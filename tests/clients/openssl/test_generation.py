@@ -159,9 +159,15 @@ def test_every_way_to_name_the_library_counts(openssl, attempt, tmp_path):
 def test_another_engine_in_the_configuration_gets_no_key_to_generate(providers):
     engine = "engines = engines\n[engines]\npkcs11 = libp11\n[libp11]\ninit = 0\ndefault_algorithms = ALL"
     Path("cnf").write_text(PREFERS_DEFAULT.replace("providers = providers", providers).replace("alg_section = algorithms", engine))
+    # From 0.4.13, libp11 claims no type of key until it has loaded one.
+    claims_keys = "rsaEncryption" in run("/usr/bin/openssl engine -c pkcs11", OPENSSL_CONF="/dev/null", OPENSSL_ENGINES=None).stdout
+
     for command in ("genrsa", "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256"):
-        refused = OPENSSLS[0](command, check=False, OPENSSL_CONF="cnf", OPENSSL_ENGINES=None, PKCS11_MODULE_PATH=os.environ["MODULE"])
-        assert (refused.returncode, refused.stdout) == (1, "") and "another engine" in refused.stderr
+        done = OPENSSLS[0](command, check=False, OPENSSL_CONF="cnf", OPENSSL_ENGINES=None, PKCS11_MODULE_PATH=os.environ["MODULE"])
+        if claims_keys:
+            assert (done.returncode, done.stdout) == (1, "") and "another engine" in done.stderr
+        else:
+            assert done.stdout.startswith(REFERENCE), done.stderr
 
 
 def test_a_refusal_keeps_the_old_file_and_prints_a_command_that_works(openssl):
@@ -194,4 +200,4 @@ def test_a_new_key_takes_its_pin_from_passin(openssl):
 
 
 def test_a_wrong_size_names_the_sizes_of_rsa(openssl):
-    assert "RSA key has 2,048 to 4,096 bits" in openssl("genrsa 1024", check=False).stderr
+    assert "RSA key 2,048 to 4,096 bits" in openssl("genrsa 1024", check=False).stderr
