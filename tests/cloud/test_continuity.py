@@ -280,26 +280,34 @@ def test_a_clones_writes_are_explained_planned_and_discarded(cloud):
     assert state(account.kms, key) == "Enabled"
 
 
-def test_a_database_that_is_put_back_after_a_rollback_is_no_second_installation(cloud):
-    kms = cloud.create_account().kms
-    older = dump_database(cloud, "older")
-    blobs = [encrypt(kms, create(kms))]
-    wait_until_shipped(cloud)
-    stop(cloud)
-    whole = dump_database(cloud, "whole")
+@pytest.mark.parametrize("has_base", [True, False], ids=["after a backup", "before any backup"])
+def test_a_database_that_is_put_back_after_a_rollback_is_no_second_installation(has_base):
+    with directory_store() as store, Cloud(**({"backup": store} if has_base else {})) as cloud:
+        kms = cloud.create_account().kms
+        if has_base:
+            wait_until_shipped(cloud)
+        stop(cloud)
+        older = dump_database(cloud, "older")
 
-    restore_database(cloud, older)
-    cloud.front_end.start()
-    blobs.append(encrypt(kms, create(kms)))
-    wait_until_shipped(cloud)
+        cloud.settings["backup"] = store
+        cloud.front_end.start()
+        blobs = [encrypt(kms, create(kms))]
+        wait_until_shipped(cloud)
+        stop(cloud)
+        whole = dump_database(cloud, "whole")
 
-    restore_database(cloud, whole)
-    cloud.front_end.start()
-    wait_until_shipped(cloud)
-    assert "--dry-run" not in wait_for_finding(cloud, "The database has lost writes.")["remedy"][0]["command"]
-    follow_status(cloud)
-    for blob in blobs:
-        assert_decrypts(kms, blob)
+        restore_database(cloud, older)
+        cloud.front_end.start()
+        blobs.append(encrypt(kms, create(kms)))
+        wait_until_shipped(cloud)
+
+        restore_database(cloud, whole)
+        cloud.front_end.start()
+        wait_until_shipped(cloud)
+        assert "--dry-run" not in wait_for_finding(cloud, "The database has lost writes.")["remedy"][0]["command"]
+        assert ("The store has no state that this history shares" in follow_status(cloud)) != has_base
+        for blob in blobs:
+            assert_decrypts(kms, blob)
 
 
 def test_a_staging_copy_has_the_keys_and_cannot_touch_production(cloud, tmp_path):

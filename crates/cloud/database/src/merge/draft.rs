@@ -405,12 +405,13 @@ impl<'a> Draft<'a> {
             }
         }
 
-        // The lost history cannot have deleted what was created after its end. But it may have
-        // deleted an earlier record with the same id, which counts as a version of the same record
-        // unless the table has an identity.
+        // The lost history cannot have deleted what was created after its end, or too late for its
+        // waiting period to pass. But it may have deleted an earlier record with the same id, which
+        // counts as a version of the same record unless the table has an identity.
+        let newest = shape.newest_removable(self.end_time());
         let is_after = |it: &Value, time| it["created"].as_i64().map(UnixMillis) > Some(time);
         found.retain(|key, ([base, lost, current], _)| {
-            let is_new = base.is_null() && lost.is_null() && is_after(current, self.end_time());
+            let is_new = base.is_null() && lost.is_null() && is_after(current, newest);
             let is_replacement = first_written.get(key).is_some_and(|it| is_after(current, *it));
             !is_new || is_replacement || written.contains(key)
         });

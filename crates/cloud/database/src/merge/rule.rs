@@ -5,8 +5,13 @@
 //! member that does not exist.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
 use serde_json::{Map, Value};
+
+/// The shortest time from a request to delete a key, a backup or an account until its deletion.
+const WAITING_PERIOD_MIN: Duration = Duration::from_hours(7 * 24);
 
 /// How well the merge knows the state from which two histories diverged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +54,11 @@ impl Shape {
         Self { sets: &[], together: &[], derived: &[], identity: None, has_waiting_period: false };
     /// The shape of a record whose only set is its tags.
     pub const TAGGED: Self = Self { sets: &["tags"], ..Self::PLAIN };
+
+    /// The latest creation time of a record that a history can have removed by the time `end`.
+    pub(super) fn newest_removable(&self, end: UnixMillis) -> UnixMillis {
+        if self.has_waiting_period { end - WAITING_PERIOD_MIN } else { end }
+    }
 
     /// All members that the shape names.
     pub(super) fn members(&self) -> impl Iterator<Item = &'static str> {
