@@ -41,6 +41,7 @@ FIXED_SEEDS = [
     101672075,  # The database connects a key store whose disconnection was not shipped.
     511298625,  # The lost history deletes material whose import was not shipped, and imports it again.
     652204443,  # The database undoes an unshipped change of a record that the lost history deletes.
+    8381987,  # A lost key returns to a key store that a conflict keeps disconnected.
 ]
 # How the lost history's backup catches up, if it was behind.
 LAGS = [None, "increment", "full backup"]
@@ -147,6 +148,10 @@ def assert_both_histories_hold(states, conflicts, shipped):
         relatives = [identity.split("/")[-1], *(json.loads(it) for name, it in merged if name == "CustomKeyStoreId")]
         if ":key/" in identity and any(it in touched for it in relatives):
             wrong = {it for it in wrong if it[0] not in COMBINED}
+        # A key shows the state of its store, and that conflict is the store's.
+        is_store_held = any(it in reasons and ("ConnectionState", '"DISCONNECTED"') in states[3].get(it, ()) for it in relatives[1:])
+        if is_store_held and ("KeyState", '"Unavailable"') in merged:
+            wrong = {it for it in wrong if it[0] not in ("KeyState", "Enabled")}
         if ":key/mrk-" in identity:
             followed = shared_values_in_conflict(merged, relatives[0], states, reasons)
             wrong = {it for it in wrong if it[0] not in followed}
