@@ -148,7 +148,7 @@ def assert_both_histories_hold(states, conflicts, shipped):
         relatives = [identity.split("/")[-1], *(json.loads(it) for name, it in merged if name == "CustomKeyStoreId")]
         if ":key/" in identity and any(it in touched for it in relatives):
             wrong = {it for it in wrong if it[0] not in COMBINED}
-        # A key shows the state of its store, and that conflict is the store's.
+        # A key is unavailable while its key store is disconnected, and the merge reports only the key store as a conflict.
         is_store_held = any(it in reasons and ("ConnectionState", '"DISCONNECTED"') in states[3].get(it, ()) for it in relatives[1:])
         if is_store_held and ("KeyState", '"Unavailable"') in merged:
             wrong = {it for it in wrong if it[0] not in ("KeyState", "Enabled")}
