@@ -70,13 +70,19 @@ class Host:
         (self.directory / "pool").mkdir(exist_ok=True)
         (self.directory / "pool.key").write_text(text)
 
+    def reload_pool_key(self, text):
+        """Does what the units' ExecReload does."""
+        self.install_pool_key(text)
+        run("dd", f"if={self.directory}/pool.key", f"of={self.directory}/pool.pipe", "oflag=nofollow", "conv=nocreat,notrunc")
+
     def name_recipients(self, text):
         (self.directory / "pool/next").write_text(text)
         (self.directory / "pool/next").rename(self.directory / "pool/recipients")
 
     def start(self):
         key = self.directory / "pool.key"
-        options = ["--pool-key", key, "--pool-recipients", self.directory / "pool/recipients"] if key.exists() else []
+        others = ["--pool-key-pipe", self.directory / "pool.pipe", "--pool-recipients", self.directory / "pool/recipients"]
+        options = ["--pool-key", key, *others] if key.exists() else []
         self.supervisor = Supervisor([*self.wrapper, self.program, *options, "--config", self.directory / "hsmd.toml"], self.directory / "log")
 
     def kill(self):

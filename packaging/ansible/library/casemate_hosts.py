@@ -1,7 +1,7 @@
 """Starts the pool hosts of a machine, renews those with a former CA or program, or frees those that an older disk has occupied.
 
 For a host whose machine has no front end, `offered` or `examined` runs on a front end, `supplied` on that machine, and `resumed` on the front end.
-`listed` returns the hosts that must restart to get `pool_key`, apart from `addresses`.
+`listed` returns the hosts that do not run with `pool_key`, apart from `addresses`.
 """
 
 import re
@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, await_redundancy, cloud, pool, redundant, serving
-from ansible.module_utils.casemate_pool import is_plain_host, restart_order, resumption_fault
+from ansible.module_utils.casemate_pool import is_plain_host, resumption_fault, stale_hosts
 from ansible.module_utils.casemate_secrets import write_secret
 from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve
 
@@ -103,11 +103,9 @@ def free(addresses: list[str]) -> list[str]:
     return freed
 
 
-def converge(
-    state: str, addresses: list[str], is_configured: bool, config: str, has_daemon: bool, restarts: bool, pool_key: str, is_migration: bool
-) -> dict[str, Any]:
+def converge(state: str, addresses: list[str], is_configured: bool, config: str, has_daemon: bool, restarts: bool, pool_key: str) -> dict[str, Any]:
     if state == "listed":
-        return {"stale": restart_order(list(retry(pool).values()), pool_key, addresses, is_migration)}
+        return {"stale": stale_hosts(list(retry(pool).values()), pool_key, addresses)}
     if state in ("offered", "examined"):
         return Host(addresses[0]).offer(is_configured, retry(pool)[addresses[0]] if state == "examined" else {})
     if state == "supplied":
@@ -140,5 +138,4 @@ if __name__ == "__main__":
         has_daemon=flag,
         restarts=flag,
         pool_key={"default": ""},
-        is_migration=flag,
     )

@@ -27,14 +27,11 @@ def is_plain_host(config: str, address: str, directory: str) -> bool:
     return found == {"data_directory": directory, "standby": {}, **ports}
 
 
-def restart_order(hosts: list[dict[str, Any]], fingerprint: str, absent: list[str], is_migration: bool) -> list[dict[str, Any]]:
-    """The hosts that do not run with this key, in an order in which a cluster can repair itself for as long as possible.
-
-    A member that gets its first key admits only hosts that have the key, so the free hosts come first.
-    A member with the former key admits only hosts with that one, so in a replacement the free hosts come last.
-    """
+def stale_hosts(hosts: list[dict[str, Any]], fingerprint: str, absent: list[str]) -> list[dict[str, Any]]:
+    """The hosts that do not run with this key. The free ones come first, because a member with the key admits only hosts that have it."""
     stale = [it for it in hosts if not it["attested"] and it["address"] not in absent and (it["pool_key"] or "") != fingerprint]
-    return [{"address": it["address"], "has_daemon": bool(it["daemon"])} for it in sorted(stale, key=lambda it: bool(it["daemon"]) == is_migration)]
+    stale.sort(key=lambda it: bool(it["daemon"]))
+    return [{"address": it["address"], "has_daemon": bool(it["daemon"]), "has_key": bool(it["pool_key"])} for it in stale]
 
 
 def resumption_fault(host: dict[str, Any], fingerprint: str) -> str:
@@ -46,7 +43,7 @@ def resumption_fault(host: dict[str, Any], fingerprint: str) -> str:
     if is_down and not host.get("set_aside"):
         return f"{host['address']} is {host['state']} after its restart: {host['fault']}"
     if fingerprint and host["pool_key"] != fingerprint:
-        return f"{host['address']} has not loaded the pool key. Check that no local unit overrides its ExecStart."
+        return f"{host['address']} has not loaded the pool key. Check that no local unit overrides its ExecStart or ExecReload."
     return ""
 
 

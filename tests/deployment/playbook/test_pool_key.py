@@ -13,7 +13,7 @@ import pytest
 ANSIBLE = Path(__file__).resolve().parents[3] / "packaging/ansible"
 sys.path[:0] = [str(ANSIBLE / "filter_plugins"), str(ANSIBLE / "module_utils")]
 from casemate_key_choices import plan, recipient
-from casemate_pool import is_plain_host, restart_faults, restart_order, resumption_fault, watch_faults, with_pool_key
+from casemate_pool import is_plain_host, restart_faults, resumption_fault, stale_hosts, watch_faults, with_pool_key
 
 NAMES = ["a", "b", "c"]
 EMPTY = {"pool_key": "", "named_pool_key": "", "is_pool_key_exposed": False, "recipient": "", "hosts": [], "listed_hosts": []}
@@ -171,11 +171,14 @@ def host(address, **report):
     return {"address": address, "attested": False, "daemon": None, "pool_key": None, "state": "free", "version": "1"} | report
 
 
-def test_free_hosts_get_a_first_key_before_the_members_and_a_new_one_after_them():
+def test_free_hosts_get_a_key_before_the_members():
     hosts = [host("free"), host("member", daemon="hsm"), host("spare"), host("done", pool_key="new"), host("lost"), host("appliance", attested=True)]
-    assert [it["address"] for it in restart_order(hosts, "new", ["lost"], True)] == ["free", "spare", "member"]
-    assert [(it["address"], it["has_daemon"]) for it in restart_order(hosts, "new", ["lost"], False)] == [("member", True), ("free", False), ("spare", False)]
-    assert restart_order(hosts[:3], "", [], False) == []
+    assert [(it["address"], it["has_daemon"]) for it in stale_hosts(hosts, "new", ["lost"])] == [("free", False), ("spare", False), ("member", True)]
+    assert stale_hosts(hosts[:3], "", []) == []
+
+
+def test_a_host_with_a_former_key_is_told_from_one_without_a_key():
+    assert [it["has_key"] for it in stale_hosts([host("a"), host("b", pool_key="old")], "new", [])] == [False, True]
 
 
 def state(unhealthy="", degraded=0, **hosts):

@@ -85,7 +85,7 @@ pub(crate) fn switch_to(user: &User) -> Result<(), HardeningError> {
 pub(crate) fn sandbox(
     mode: Sandbox,
     data: &Path,
-    readable: Option<&Path>,
+    readable: &[&Path],
     peer_ports: &[u16],
     standby: bool,
 ) -> Result<(), HardeningError> {
@@ -120,9 +120,9 @@ enum SandboxError {
     NotEnforced,
 }
 
-/// Allows only the data directory, reading the files in `readable` and, where the kernel can filter them, connections
-/// to peer ports.
-fn restrict(data: &Path, readable: Option<&Path>, peer_ports: &[u16]) -> Result<(), SandboxError> {
+/// Allows only the data directory, reading the files in or at `readable` and, where the kernel can filter them,
+/// connections to peer ports.
+fn restrict(data: &Path, readable: &[&Path], peer_ports: &[u16]) -> Result<(), SandboxError> {
     let all = AccessFs::from_all(ABI::V2);
     let mut rules = Ruleset::default()
         .handle_access(all)?
@@ -130,8 +130,8 @@ fn restrict(data: &Path, readable: Option<&Path>, peer_ports: &[u16]) -> Result<
         .create()?
         .add_rule(PathBeneath::new(PathFd::new(data)?, all))?;
     // A missing directory must not cost the daemon its sandbox.
-    if let Some(directory) = readable.and_then(|it| PathFd::new(it).ok()) {
-        rules = rules.add_rule(PathBeneath::new(directory, AccessFs::ReadFile))?;
+    for path in readable.iter().filter_map(|it| PathFd::new(it).ok()) {
+        rules = rules.add_rule(PathBeneath::new(path, AccessFs::ReadFile))?;
     }
     for port in peer_ports {
         rules = rules.add_rule(NetPort::new(*port, AccessNet::ConnectTcp))?;

@@ -67,6 +67,7 @@ Options:
       --probe KIND   Ask the running daemon at `probe_socket`; exit with 0 if it is live or ready
       --reseal       Move the secrets from `previous_sealing` to `sealing`, check them, and exit
       --pool-key FILE         Give keys only to the hosts that have this pool key
+      --pool-key-pipe FILE    Create this named pipe, and take the next pool key from it
       --pool-recipients FILE  The fingerprints of the keys that may become recipients of backups
   -h, --help         Print help
       --version      Print version
@@ -88,10 +89,11 @@ enum Command {
     Invalid(String),
 }
 
-/// The files of `--pool-key` and `--pool-recipients`.
+/// The files of `--pool-key`, `--pool-key-pipe` and `--pool-recipients`.
 #[derive(Default)]
 struct PoolFiles {
     key: Option<PathBuf>,
+    pipe: Option<PathBuf>,
     recipients: Option<PathBuf>,
 }
 
@@ -114,6 +116,7 @@ fn parse_arguments() -> Command {
             (Some("--probe"), Some(kind)) if kind == "live" => probe = Some(Probe::Live),
             (Some("--probe"), Some(kind)) if kind == "ready" => probe = Some(Probe::Ready),
             (Some("--pool-key"), Some(file)) => pool.key = Some(file.into()),
+            (Some("--pool-key-pipe"), Some(file)) => pool.pipe = Some(file.into()),
             (Some("--pool-recipients"), Some(file)) => pool.recipients = Some(file.into()),
             (Some("--version"), None) if all == 1 => return Command::Version,
             (Some(resolver::child::FLAG), user) => {
@@ -132,8 +135,8 @@ fn parse_arguments() -> Command {
         Some(_) if reseal => Command::Invalid("--probe cannot be used with --reseal".into()),
         None if reseal => Command::Reseal(path, witness),
         Some(probe) => Command::Probe(path, witness, probe),
-        None if pool.key.is_none() && pool.recipients.is_some() => {
-            Command::Invalid("--pool-recipients needs --pool-key".into())
+        None if pool.key.is_none() && (pool.pipe.is_some() || pool.recipients.is_some()) => {
+            Command::Invalid("--pool-key-pipe and --pool-recipients need --pool-key".into())
         }
         None => Command::Serve(path, witness, pool),
     }
@@ -201,6 +204,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     }
+    configuration.pool_key_pipe = pool.pipe;
     log::start(&configuration);
     let outcome = match (&configuration.standby, configuration.witness) {
         _ if reseal => reseal::run(&configuration),

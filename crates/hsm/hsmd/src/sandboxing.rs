@@ -1,10 +1,12 @@
 //! What an HSM and a witness both set up before the sandbox closes, and start inside it.
 
 use std::os::unix::net::UnixListener;
+use std::sync::Arc;
 
 use nix::unistd::User;
 
 use crate::configuration::Configuration;
+use crate::provider_port::PoolKeyPipe;
 use crate::resolver::Resolver;
 use crate::sealing_provider::{LockedProvider, SealingProvider};
 use crate::start::StartError;
@@ -45,16 +47,22 @@ impl<'a> Unconfined<'a> {
         let Configuration { data_directory, sandbox, standby, pool_key, .. } = self.configuration;
         let probes = self.bind_probe_socket()?;
         hardening::become_user(self.user, data_directory)?;
+        let pipe = create_pool_key_pipe(self.configuration)?;
+
+        let recipients = pool_key.as_ref().and_then(|it| it.recipients_directory());
+        let readable = [recipients, self.configuration.pool_key_pipe.as_deref()];
         hardening::sandbox(
             *sandbox,
             data_directory,
-            pool_key.as_ref().and_then(|it| it.recipients_directory()),
+            &Vec::from_iter(readable.into_iter().flatten()),
             &self.configuration.peer_ports(),
             standby.is_some(),
         )?;
+
         casemate_log::standard_error().start_thread();
         self.resolver.map(Resolver::connect).transpose().map_err(StartError::Thread)?;
         self_tests::repeat().map_err(StartError::Thread)?;
+        pipe.map_or(Ok(()), PoolKeyPipe::serve).map_err(StartError::Thread)?;
         probes.map_or(Ok(()), probe::serve).map_err(StartError::Thread)
     }
 
@@ -64,4 +72,13 @@ impl<'a> Unconfined<'a> {
             |source| StartError::ProbeSocket { path: path.display().to_string(), source };
         probe::bind(path).map(Some).map_err(unusable)
     }
+}
+
+/// A daemon without a pool key has no pipe, because its HSM learns only at the start that there is one.
+fn create_pool_key_pipe(configuration: &Configuration) -> Result<Option<PoolKeyPipe>, StartError> {
+    let (Some(path), Some(key)) = (&configuration.pool_key_pipe, &configuration.pool_key) else {
+        return Ok(None);
+    };
+    let unusable = |source| StartError::PoolKeyPipe { path: path.display().to_string(), source };
+    PoolKeyPipe::create(path, Arc::clone(key)).map(Some).map_err(unusable)
 }

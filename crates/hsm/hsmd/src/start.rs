@@ -104,6 +104,8 @@ pub(crate) enum StartError {
     Fenced(FenceReason),
     #[error("`probe_socket`: cannot listen on {path}")]
     ProbeSocket { path: String, source: io::Error },
+    #[error("--pool-key-pipe: cannot create {path}")]
+    PoolKeyPipe { path: String, source: io::Error },
     #[error("the HSM cannot wait for a backup")]
     Waiting(#[source] io::Error),
     #[error("the disk failed: the witness cannot store entries or vote until it restarts")]
@@ -161,6 +163,7 @@ impl StartError {
             | Self::Tpm(TpmError::Device { .. } | TpmError::Certificate { .. })
             | Self::ProviderPort(_)
             | Self::ProbeSocket { .. }
+            | Self::PoolKeyPipe { .. }
             | Self::DevNotOnLoopback(_)
             | Self::Tls(TlsError::ClientCa { .. })
             | Self::Hardening(HardeningError::UnknownUser(_)) => 2,

@@ -53,6 +53,9 @@ pub(crate) struct Configuration {
     /// From `--pool-key`. It is no key of the file, because a front end writes a pool host's file.
     #[serde(skip)]
     pub(crate) pool_key: Option<Arc<PoolKey>>,
+    /// From `--pool-key-pipe`, for the same reason.
+    #[serde(skip)]
+    pub(crate) pool_key_pipe: Option<PathBuf>,
     /// Whether this daemon is a witness instead of an HSM.
     #[serde(default)]
     pub(crate) witness: bool,

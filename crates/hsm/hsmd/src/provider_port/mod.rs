@@ -6,6 +6,7 @@
 mod credentials;
 mod handler;
 mod pool_key;
+mod pool_key_pipe;
 mod zeroize;
 
 use std::io;
@@ -22,6 +23,7 @@ use credentials::unusable;
 pub(crate) use credentials::{ProviderConfig, ProviderPortError};
 pub(crate) use handler::{Phase, Progress};
 pub(crate) use pool_key::PoolKey;
+pub(crate) use pool_key_pipe::PoolKeyPipe;
 use prost::Message as _;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 

@@ -7,16 +7,37 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use arc_swap::ArcSwap;
 use casemate_crypto::{Hash, digest, ec, verify_spki};
 use casemate_keyfile::Reader;
 use casemate_protocol::messages::JoinRequest;
 use casemate_protocol::messages::provider::{Change, Health, Stage};
 use casemate_protocol::{Error, statements};
 
-pub(crate) struct PoolKey {
-    key: ec::PrivateKey,
+struct KeyPair {
+    private_key: ec::PrivateKey,
     /// The SubjectPublicKeyInfo.
     public_key: Vec<u8>,
+}
+
+impl KeyPair {
+    fn read(file: &Path) -> Result<Self, String> {
+        let key = Reader::default().private_key(file).map_err(|it| it.to_string())?;
+        let pair = ec::PrivateKey::from_pkcs8(key.pkcs8()).and_then(Self::new);
+        pair.map_err(|_error| format!("{} is no EC key", file.display()))
+    }
+
+    fn new(private_key: ec::PrivateKey) -> Result<Self, casemate_crypto::Error> {
+        Ok(Self { public_key: private_key.public_key()?.to_spki()?, private_key })
+    }
+
+    fn sign(&self, statement: &[u8]) -> Result<Vec<u8>, Error> {
+        self.private_key.sign_der(Hash::Sha256, statement).or(Err(Error::Internal))
+    }
+}
+
+pub(crate) struct PoolKey {
+    pair: ArcSwap<KeyPair>,
     /// The file in which root names the keys that may become the recipient of a cluster's backups.
     recipients: Option<PathBuf>,
 }
@@ -38,22 +59,17 @@ impl PoolKey {
             return Ok(None);
         }
 
-        let key = Reader::default().private_key(file).map_err(|it| unusable(&it))?;
-        let key = ec::PrivateKey::from_pkcs8(key.pkcs8());
-        let key = key.and_then(|key| Self::new(key, recipients));
-        key.map(Some).map_err(|_error| unusable(&format!("{} is no EC key", file.display())))
+        let pair = KeyPair::read(file).map_err(|it| unusable(&it))?;
+        Ok(Some(Self { pair: ArcSwap::from_pointee(pair), recipients }))
     }
 
-    fn new(
-        key: ec::PrivateKey,
-        recipients: Option<PathBuf>,
-    ) -> Result<Self, casemate_crypto::Error> {
-        let public_key = key.public_key()?.to_spki()?;
-        Ok(Self { key, public_key, recipients })
+    /// Changes to the key in `file`, and keeps the current one if there is none.
+    pub(super) fn replace(&self, file: &Path) -> Result<(), String> {
+        KeyPair::read(file).map(|pair| self.pair.store(pair.into()))
     }
 
     pub(crate) fn fingerprint(&self) -> [u8; 32] {
-        digest::sha256(&[&self.public_key])
+        digest::sha256(&[&self.pair.load().public_key])
     }
 
     /// The directory that the sandbox must let the daemon read.
@@ -75,15 +91,16 @@ impl PoolKey {
     /// A member's report is not signed. Its keys come from the cluster's state, which the provider can forge by leading
     /// this daemon into a cluster of its own.
     pub(super) fn vouch(&self, health: &mut Health) {
-        health.pool_key.clone_from(&self.public_key);
+        let pair = self.pair.load();
+        health.pool_key.clone_from(&pair.public_key);
         if let (Stage::Joining | Stage::Empty, Some(own)) = (health.stage(), &health.identity) {
-            health.pool_signature = self.sign(&statements::pool_host(own)).unwrap_or_default();
+            health.pool_signature = pair.sign(&statements::pool_host(own)).unwrap_or_default();
         }
     }
 
     /// Signs that `next` may replace `current`. The caller's cluster must hold both escrow keys.
     pub(super) fn approve(&self, current: &[u8], next: &[u8]) -> Result<Vec<u8>, Error> {
-        self.sign(&statements::escrow_succession(current, next))
+        self.pair.load().sign(&statements::escrow_succession(current, next))
     }
 
     /// Refuses a change that would hand keys to a party for which `signature` does not vouch. `recipient` is the
@@ -95,7 +112,7 @@ impl PoolKey {
         recipient: &[u8],
     ) -> Result<(), Error> {
         let is_signed = |statement: &[u8]| {
-            verify_spki(&self.public_key, Hash::Sha256, statement, signature).is_ok()
+            verify_spki(&self.pair.load().public_key, Hash::Sha256, statement, signature).is_ok()
         };
         let check_host = |host: Option<&JoinRequest>| {
             let is_pools = host.is_some_and(|it| is_signed(&statements::pool_host(it)));
@@ -120,10 +137,6 @@ impl PoolKey {
             | Change::PauseWrites(_) => Ok(()),
         }
     }
-
-    fn sign(&self, statement: &[u8]) -> Result<Vec<u8>, Error> {
-        self.key.sign_der(Hash::Sha256, statement).or(Err(Error::Internal))
-    }
 }
 
 #[cfg(test)]
@@ -134,7 +147,8 @@ mod tests {
     use super::*;
 
     fn pool_key(recipients: Option<PathBuf>) -> PoolKey {
-        PoolKey::new(ec::PrivateKey::generate(ec::Curve::P256).unwrap(), recipients).unwrap()
+        let pair = KeyPair::new(ec::PrivateKey::generate(ec::Curve::P256).unwrap()).unwrap();
+        PoolKey { pair: ArcSwap::from_pointee(pair), recipients }
     }
 
     fn signature(key: &PoolKey, stage: Stage, host: &JoinRequest) -> Vec<u8> {
@@ -169,6 +183,24 @@ mod tests {
         for change in changes(&JoinRequest { receiving_key: vec![3], ..host }) {
             assert_eq!(key.check(&change, &genuine, &[]), Err(Error::NotPoolHost));
         }
+    }
+
+    #[test]
+    fn a_replaced_key_admits_nobody_and_a_bad_file_replaces_nothing() {
+        let key = pool_key(None);
+        let host = JoinRequest::default();
+        let admission = Change::AddHsm(AddHsm { request: Some(host.clone()), ..AddHsm::default() });
+        let former = signature(&key, Stage::Joining, &host);
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        assert!(key.replace(file.path()).is_err());
+        assert_eq!(key.check(&admission, &former, &[]), Ok(()));
+
+        let next = ec::PrivateKey::generate(ec::Curve::P256).unwrap().to_pkcs8().unwrap();
+        std::fs::write(&file, next.expose()).unwrap();
+        key.replace(file.path()).unwrap();
+        assert_eq!(key.check(&admission, &former, &[]), Err(Error::NotPoolHost));
+        assert_eq!(key.check(&admission, &signature(&key, Stage::Joining, &host), &[]), Ok(()));
     }
 
     #[test]

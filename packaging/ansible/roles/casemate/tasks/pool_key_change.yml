@@ -21,7 +21,7 @@
 - name: Make a new pool key
   when: casemate_needs_pool_key
   block:
-    - name: Wait until the hosts can restart
+    - name: Wait until the hosts answer
       casemate_health:
         state: restartable
         absent: "{{ casemate_absent_hosts }}"
@@ -44,15 +44,14 @@
       ansible.builtin.set_fact:
         casemate_fingerprint: "{{ casemate_new_key.fingerprint }}"
 
-- name: List the hosts that must restart
+- name: List the hosts that do not run with the key
   casemate_hosts:
     state: listed
     addresses: "{{ casemate_absent_hosts }}"
     pool_key: "{{ casemate_fingerprint }}"
-    is_migration: "{{ casemate_is_migration }}"
   register: casemate_listed
 
-- name: Restart them, one at a time
+- name: Give it to them, one at a time
   ansible.builtin.include_tasks: pool_key_host.yml
   vars:
     casemate_host: "{{ casemate_pool | selectattr('address', 'eq', casemate_stale.address) | first }}"
@@ -65,7 +64,7 @@
     state: restartable
     absent: "{{ casemate_absent_hosts }}"
     is_steady: true
-  when: casemate_listed.stale | length > 0
+  when: casemate_listed.stale | rejectattr('has_key') | list | length > 0
 
 - name: Name the key on the front ends, one at a time
   ansible.builtin.include_tasks: pool_key_front_end.yml
