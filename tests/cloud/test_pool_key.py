@@ -306,16 +306,15 @@ def test_a_pool_of_the_previous_release_gets_a_key_and_then_another_while_it_ser
             restart(cloud, host)
             wait_for(is_healthy, lambda: text(cloud))
 
-    def reload_each(*order):
-        for host in order:
-            process = host.supervisor.process
-            host.reload_pool_key("no key\n")
-            wait_for(lambda: "the pool key is unchanged" in (host.directory / "log").read_text())
-            assert cloud.report()[host.address]["pool_key"]
+    def reload(host):
+        process = host.supervisor.process
+        host.reload_pool_key("no key\n")
+        wait_for(lambda: "the pool key is unchanged" in (host.directory / "log").read_text())
+        assert cloud.report()[host.address]["pool_key"]
 
-            host.reload_pool_key(cloud.pool_key)
-            wait_for(lambda: cloud.report()[host.address]["pool_key"] == fingerprint, cloud.report)
-            assert process.poll() is None
+        host.reload_pool_key(cloud.pool_key)
+        wait_for(lambda: cloud.report()[host.address]["pool_key"] == fingerprint, cloud.report)
+        assert process.poll() is None
 
     def configure(fingerprint):
         cloud.settings["pool"]["key_sha256"] = fingerprint
@@ -356,9 +355,10 @@ def test_a_pool_of_the_previous_release_gets_a_key_and_then_another_while_it_ser
 
         # A member is replaced while only one of the others still has the spares' key.
         cloud.pool_key, fingerprint = new_pool_key()
-        reload_each(members[0])
+        reload(members[0])
         lose(members[1])
-        reload_each(*(it for it in hosts if it is not members[0]))
+        for host in [*members[1:], *spares]:
+            reload(host)
         members, spares = split()
         wait_for(lambda: {cloud.report()[it.address]["state"] for it in spares} == {"unusable"}, cloud.report)
         configure(fingerprint)
