@@ -74,6 +74,8 @@ def test_a_lost_majority_is_shown_on_every_front_end_with_the_calls_that_repair_
 
         prometheus.wait_for_alerts("MaintenanceBlocked")
         summary = f"Maintenance of {cluster.id} is blocked."
+        # Until the reconciler has tried to start the HSMs, this finding only says that they do not answer.
+        lines = wait_for_lines(cloud, summary, "The owner runs")
         remedy = wait_for_finding(cloud, summary)["remedy"]
         assert "delete all HSMs and create new ones" in cluster.describe()["StateMessage"]
         assert cloud.front_end.metrics()['reconciler_blocked_clusters{owner="customers"}'] == 1
@@ -81,7 +83,6 @@ def test_a_lost_majority_is_shown_on_every_front_end_with_the_calls_that_repair_
 
         commands = [step["command"] for step in remedy]
         assert [command[2] for command in commands] == ["delete-hsm"] * 3 + ["create-hsm"] * 3
-        lines = wait_for_lines(cloud, summary, "The owner runs")
         for line in lines[:3]:
             assert paste(cloud, line, cluster.account.environment).returncode == 0
         wait_for(lambda: not cluster.describe()["Hsms"], cluster.describe)
