@@ -51,7 +51,7 @@
     pool_key: "{{ casemate_fingerprint }}"
   register: casemate_listed
 
-- name: Give it to them, one at a time
+- name: Load the key on those hosts, one at a time
   ansible.builtin.include_tasks: pool_key_host.yml
   vars:
     casemate_host: "{{ casemate_pool | selectattr('address', 'eq', casemate_stale.address) | first }}"

@@ -1,4 +1,5 @@
-# Makes `casemate_host` read its machine's pool key. Only a first key needs a restart, which a revocation could not afford.
+# Makes `casemate_host` read its machine's pool key. Only a first key needs a restart.
+# A later key is reloaded, because after the loss of a machine this host may run a cluster's last HSM.
 - name: Wait until every cluster can do without the host
   casemate_health:
     state: restartable
