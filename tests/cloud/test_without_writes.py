@@ -43,6 +43,12 @@ class SmallDisk(contextlib.ExitStack):
     def fill(self):
         assert "No space left" in self.run("sh", "-c", f"cat /dev/zero >>{self.cloud.directory}/filler").stderr
 
+    def delete_index(self):
+        """Has SQLite delete the index of its log, which it does when the last connection closes."""
+        database = self.cloud.directory / "metadata.sqlite"
+        assert self.run("sqlite3", database, "PRAGMA wal_checkpoint").returncode == 0
+        assert self.run("test", "-e", f"{database}-shm").returncode == 1
+
     def free(self):
         self.run("rm", self.cloud.directory / "filler")
 
@@ -79,10 +85,12 @@ def test_every_key_is_usable_after_a_reboot_on_a_full_disk(case):
         create(kms)
         generate_key(cluster, "moved")
 
-        # An orderly stop deletes SQLite's index of its log, whose space the filler then takes.
         if case == "shutdown":
             stop(cloud)
         kill_everything(cloud)
+        # A front end may exit with connections open. Without the index, whose space the filler takes, SQLite can only be read.
+        if case == "shutdown":
+            disk.delete_index()
         disk.fill()
         cloud.front_end.start(wait=False)
 
