@@ -189,7 +189,7 @@ def test_no_change_that_was_reported_as_saved_is_overwritten_by_a_simultaneous_o
     def add(visitor, first):
         for arn in arns[first :: len(visitors)]:
             while (page := visitor.post(path, **form(visitor, arn))).status != 303:
-                assert re.search("policy (was )?changed", page.text), page.text
+                assert re.search("policy (was|has just) changed", page.text), page.text
 
     with ThreadPoolExecutor(len(visitors)) as pool:
         list(pool.map(add, visitors, range(len(visitors))))
