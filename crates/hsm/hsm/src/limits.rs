@@ -68,7 +68,7 @@ pub const IDLE_SESSION_FLOORS_MAX: u64 = 131_072;
 pub const KEPT_LOG_IN_MS: u64 = 60_000;
 /// Masking key versions, out of 512, reserved for rotations after an HSM is removed.
 pub const MASKING_KEYS_KEPT: usize = 64;
-/// Changed or destroyed session objects per login whose old versions are rejected: 8 MiB. Destroyed objects that one HSM made in a row count as one. The oldest are forgotten first.
+/// Changed or destroyed session objects per login: 8 MiB. Destroyed objects of one kind that one HSM made in a row count as one. Beyond that, the oldest objects between them are destroyed too.
 pub const SESSION_FLOORS_MAX: u64 = 65_536;
 /// Changed or destroyed session objects tracked for all logins: 128 MiB.
 pub const SESSION_FLOORS_TOTAL_MAX: usize = 1_048_576;

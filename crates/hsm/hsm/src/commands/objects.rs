@@ -154,11 +154,23 @@ pub(super) fn raise_session_floor(
     floor: Generation,
 ) {
     let until = state.time.after_ms(limits::REVOCATION_MS);
-    let is_first = !state.objects.session_floors.has(log_in);
-    if floor == DESTROYED && state.supports(Feature::DestroyedRanges) {
-        state.objects.session_floors.destroy((log_in, object), until);
+    let has_ranges = state.supports(Feature::DestroyedRanges);
+    let floors = &mut state.objects.session_floors;
+    let is_first = !floors.has(log_in);
+    if floor == DESTROYED && has_ranges {
+        floors.destroy((log_in, object), until);
     } else {
-        state.objects.session_floors.raise((log_in, object), floor, until);
+        floors.raise((log_in, object), floor, until);
+    }
+
+    let limits = (limits::SESSION_FLOORS_MAX, limits::SESSION_FLOORS_TOTAL_MAX);
+    if let Some(crowded) = floors.beyond_limits(log_in, limits) {
+        if !has_ranges {
+            floors.forget_oldest(crowded);
+        } else if !floors.make_room(crowded) {
+            floors.forget_oldest(crowded);
+            state.revoke(crowded, until);
+        }
     }
     if is_first {
         state.end_surplus_idle_log_ins();

@@ -1,30 +1,39 @@
 //! The ids of new session objects.
 //!
-//! Each login gets consecutive ids from a random start, so that one floor covers all the objects that it has destroyed
-//! in a row ([`crate::state::objects::session_floors`]).
+//! A login's objects of one kind get consecutive ids, so that one floor covers all that it has destroyed in a row
+//! ([`crate::state::objects::session_floors`]). A program tends to treat a kind alike: it destroys each message's key,
+//! but keeps its wrapping key and abandons its public keys. In a single sequence, those would separate the ranges.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use casemate_protocol::identity::{LogInId, ObjectId};
+use casemate_protocol::{KeyType, ObjectClass};
 
-/// Beyond this many logins, all start again. That costs each of them only one more floor.
-const LOG_INS_MAX: usize = 65_536;
+use crate::state::objects::object::Header;
+use crate::state::objects::sequence::Sequence;
 
-/// The last id that each login has got from this HSM.
+/// Beyond this many sequences, all start again. That costs each of them only one more floor.
+const SEQUENCES_MAX: usize = 65_536;
+
+/// An object's class, key type, size and flags.
+type Kind = (ObjectClass, Option<KeyType>, u64, u32);
+
+/// The last id that each login has got from this HSM for each kind of object.
 #[derive(Default)]
-pub(crate) struct SessionIds(Mutex<BTreeMap<LogInId, u128>>);
+pub(crate) struct SessionIds(Mutex<BTreeMap<(LogInId, Kind), ObjectId>>);
 
 impl SessionIds {
-    /// Returns the login's next id, or else starts its sequence at `random`.
-    pub(crate) fn next(&self, log_in: LogInId, random: ObjectId) -> ObjectId {
+    /// Returns the next id for a new object. A new sequence starts at the random id in `header`.
+    pub(crate) fn next(&self, log_in: LogInId, header: &Header) -> ObjectId {
         let mut last_ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if last_ids.len() >= LOG_INS_MAX {
+        if last_ids.len() >= SEQUENCES_MAX {
             last_ids.clear();
         }
 
-        let last = last_ids.entry(log_in).and_modify(|last| *last = last.wrapping_add(1));
-        let id = last.or_insert_with(|| u128::from_be_bytes(*random.as_bytes()));
-        ObjectId::from_bytes(id.to_be_bytes())
+        let kind = (header.class, header.key_type, header.size, header.flags.word());
+        let start = Sequence::start(header.id);
+        let last = last_ids.entry((log_in, kind));
+        *last.and_modify(|last| *last = Sequence::after(*last).unwrap_or(start)).or_insert(start)
     }
 }

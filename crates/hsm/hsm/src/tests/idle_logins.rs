@@ -68,6 +68,21 @@ fn a_login_whose_floors_are_dropped_is_logged_out() {
 }
 
 #[test]
+fn a_login_whose_floors_cannot_be_joined_is_logged_out() {
+    let mut bench = Bench::new();
+    let (log_in, floor) = (author(ALICE).log_in, Generation(2));
+    let alone = |number: u64| ObjectId::from_bytes((u128::from(number) << 64).to_be_bytes());
+    for number in 1..=limits::SESSION_FLOORS_MAX {
+        bench.applier.state.objects.session_floors.raise((log_in, alone(number)), floor, NOW);
+    }
+
+    let raise = ObjectCommand::SessionFloor { log_in, object: alone(0), floor };
+    let entry = bench.seal(&command(Some(author(ALICE)), Change::Objects(raise)));
+    bench.apply(&entry).unwrap();
+    assert!(bench.applier.state.is_revoked(log_in));
+}
+
+#[test]
 fn no_login_continues_that_expired_below_level_4() {
     let mut state = Hsm::active().applier.state;
     state.users = Bench::new().applier.state.users;

@@ -131,18 +131,24 @@ mod slow {
     #[ignore = "a slow test, which `make test-all` runs"]
     fn a_destroyed_key_stays_void_however_many_follow() {
         let mut it = Fixture::new();
-        let [kept, first] = [it.key(&[]), it.key(&[])];
+        let [kept, first, abandoned] = [it.key(&[]), it.key(&[]), it.key(&[])];
+        let wrapping = it.key(&[(AttributeType::Unwrap, true), (AttributeType::Encrypt, false)]);
         it.discard(&first);
-        it.round();
 
-        for number in 0..=limits::SESSION_FLOORS_MAX {
+        // Every second key is abandoned, so each of the others needs a floor of its own.
+        let mut newest = abandoned.clone();
+        for number in 0..limits::SESSION_FLOORS_MAX + 10 {
             let key = it.key(&[]);
             it.discard(&key);
+            newest = it.key(&[]);
             if number % 1024 == 0 {
                 it.round();
             }
         }
-        assert!(!it.thief_has(&first) && it.thief_has(&kept));
+        it.round();
+
+        let valid = [first, abandoned, kept, wrapping, newest].map(|key| it.thief_has(&key));
+        assert_eq!(valid, [false, false, true, true, true]);
     }
 }
 

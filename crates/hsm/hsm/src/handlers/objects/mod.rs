@@ -45,9 +45,6 @@ use crate::state::objects::object::{Header, Object};
 use crate::state::objects::rules::{self, Function, Modifier, check_transition};
 use crate::state::objects::session_floors::DESTROYED;
 
-/// A session object with one of these flags [needs revocation](needs_revocation).
-const REVOKED: [AttributeType; 2] = [AttributeType::Sensitive, AttributeType::AlwaysAuthenticate];
-
 /// Seals new objects for the caller, and returns or proposes them. It owns its data, so it can move to the thread pool.
 pub(crate) struct ObjectFactory {
     authority: Authority,
@@ -61,15 +58,12 @@ impl ObjectFactory {
         Self { authority: context.author(), keyring, log_in: context.log_in.map(Arc::clone) }
     }
 
-    /// Seals a new session object. Only one whose destruction will be recorded takes an id from its login's sequence,
-    /// because any other would leave a gap between the floors.
+    /// Seals a new session object.
     fn session(&self, mut draft: Draft) -> Result<MadeObject, Error> {
         let log_in = self.log_in.as_ref().ok_or(Error::LogInRequired)?;
         let reader = &self.authority.reader;
-        if REVOKED.iter().any(|flag| draft.header.flags.has(*flag))
-            && reader.state().supports(Feature::DestroyedRanges)
-        {
-            draft.header.id = reader.shared().session_ids.next(log_in.id, draft.header.id);
+        if reader.state().supports(Feature::DestroyedRanges) {
+            draft.header.id = reader.shared().session_ids.next(log_in.id, &draft.header);
         }
         self.seal_session(draft)
     }
@@ -279,7 +273,7 @@ pub(crate) fn destroy(
 /// An isolated HSM cannot replicate, yet applications destroy session keys constantly. So a blob
 /// that is destroyed on an isolated HSM stays valid as long as its login.
 pub(super) fn needs_revocation(object: &Object) -> bool {
-    REVOKED.iter().any(|flag| object.has(*flag))
+    object.has(AttributeType::Sensitive) || object.has(AttributeType::AlwaysAuthenticate)
 }
 
 pub(crate) fn set_attributes(

@@ -19,6 +19,7 @@ pub(crate) mod material;
 pub(crate) mod object;
 pub(crate) mod public_key;
 pub(crate) mod rules;
+pub(crate) mod sequence;
 pub(crate) mod session_floors;
 pub(crate) mod store;
 pub(crate) mod sum;

@@ -1,25 +1,26 @@
 //! Revocation of session objects: a *floor* is the lowest generation of an object that is still valid.
 //!
 //! A session object is a sealed blob in the client, so someone may have kept a copy from before it was restricted or
-//! destroyed. Invariant: once a floor is raised, older blobs are rejected for the rest of their login, within the
-//! bounds below. Every lookup compares the blob's generation with the floor, and a login's floors outlast its tickets:
+//! destroyed. Invariant: once a floor is raised, older blobs are rejected for the rest of their login.
+//! Every lookup compares the blob's generation with the floor, and a login's floors outlast its tickets:
 //! they are kept for [`crate::limits::REVOCATION_MS`] after the last raise or ticket renewal, and then while the login
 //! can continue ([`crate::state::login::idle`]).
 //!
-//! A program that destroys a key for each message would soon exceed those bounds, so one floor covers a range of
-//! destroyed objects with consecutive ids ([`crate::runtime::session_ids`]).
+//! A program may destroy a key for each message, so one floor covers a range of destroyed objects with consecutive ids
+//! ([`super::sequence`]).
 //!
-//! Only the newest [`crate::limits::SESSION_FLOORS_MAX`] floors of a login are kept. Beyond
-//! [`crate::limits::SESSION_FLOORS_TOTAL_MAX`] in total, the login with the most loses its oldest, so a flood evicts
-//! its own floors first.
+//! Floors are bounded by [`crate::limits::SESSION_FLOORS_MAX`] and [`crate::limits::SESSION_FLOORS_TOTAL_MAX`]. Room is
+//! made by revoking more, never less: the first two floors of the sequence with the most become one range, which
+//! destroys the objects between them. Those are the oldest of their kind, and usually abandoned. Refusing new objects
+//! instead would stop a Java program, which need not destroy its keys.
 
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{Generation, LogInId, ObjectId};
 use immutable_chunkmap::map::MapM;
 use immutable_chunkmap::set::SetM;
 
+use super::sequence::{FloorCounts, Sequence, id, number};
 use crate::entropy::Time;
-use crate::limits;
 
 /// The floor of a destroyed session object, which no generation reaches.
 pub(crate) const DESTROYED: Generation = Generation(u64::MAX);
@@ -44,6 +45,7 @@ struct LogInFloors {
 pub(crate) struct SessionFloors {
     floors: MapM<(LogInId, ObjectId), Floor>,
     by_order: SetM<(LogInId, u64, ObjectId)>,
+    sequences: FloorCounts,
     log_ins: MapM<LogInId, LogInFloors>,
     by_count: SetM<(u64, LogInId)>,
     ends: SetM<(Time, LogInId)>,
@@ -52,14 +54,6 @@ pub(crate) struct SessionFloors {
 
 /// The floors that one command may expire, so that the end of a login with many does not stall `apply`.
 const FORGOTTEN_AT_ONCE: usize = 64;
-
-fn number(object: ObjectId) -> u128 {
-    u128::from_be_bytes(*object.as_bytes())
-}
-
-const fn id(number: u128) -> ObjectId {
-    ObjectId::from_bytes(number.to_be_bytes())
-}
 
 impl SessionFloors {
     /// Returns the lowest generation of an object that is still valid.
@@ -88,7 +82,6 @@ impl SessionFloors {
         let following = before.map_or(0, |before| before.following);
         self.put_newest((log_in, first.unwrap_or(object)), generation, following);
         self.keep_until(log_in, until);
-        self.keep_within_limits(log_in);
     }
 
     /// Raises an object's floor to [`DESTROYED`], and joins it with the destroyed objects before and after it.
@@ -112,7 +105,6 @@ impl SessionFloors {
             self.remove((log_in, covered));
         }
         self.keep_until(log_in, until);
-        self.keep_within_limits(log_in);
     }
 
     fn put_newest(&mut self, key: (LogInId, ObjectId), generation: Generation, following: u64) {
@@ -120,24 +112,47 @@ impl SessionFloors {
         self.put(key, Floor { generation, following, order: self.last_order });
     }
 
-    fn keep_within_limits(&mut self, log_in: LogInId) {
-        let count = self.log_ins.get(&log_in).map_or(0, |kept| kept.count);
-        if count > limits::SESSION_FLOORS_MAX {
-            self.forget_oldest(log_in);
+    /// Returns the login that must give up a floor, after `log_in` has gained one. Beyond the total, that is the
+    /// login with the most, so that a flood harms its own login first.
+    pub(crate) fn beyond_limits(
+        &self,
+        log_in: LogInId,
+        (each_max, total_max): (u64, usize),
+    ) -> Option<LogInId> {
+        if self.log_ins.get(&log_in)?.count > each_max {
+            return Some(log_in);
         }
-        self.keep_within(limits::SESSION_FLOORS_TOTAL_MAX);
+        let &(_, most) = self.by_count.into_iter().next_back()?;
+        (self.floors.len() > total_max).then_some(most)
     }
 
-    /// Evicts the oldest floor of the login with the most floors, if there are more than `total`
-    /// floors.
-    fn keep_within(&mut self, total: usize) {
-        if self.floors.len() <= total {
-            return;
+    /// Frees one floor of a login. Returns `false` if that is possible only by ending the login.
+    #[must_use]
+    pub(crate) fn make_room(&mut self, log_in: LogInId) -> bool {
+        // Objects from before level 8 cannot form ranges. They keep their release's rule, because a rolling upgrade
+        // must not end a login that has reached the limit under that rule.
+        let has_ended = self.log_ins.get(&log_in).is_some_and(|kept| kept.until == Time(0));
+        let may_go = |object: &ObjectId| has_ended || Sequence::of(*object).is_none();
+        let obsolete = self.oldest_first(log_in).take(FORGOTTEN_AT_ONCE).find(may_go);
+        if let Some(object) = obsolete {
+            self.remove((log_in, object));
+            return true;
         }
-        let most = self.by_count.into_iter().next_back().copied();
-        if let Some((_, log_in)) = most {
-            self.forget_oldest(log_in);
-        }
+
+        let Some([(first, _), (second, floor)]) = self.first_two_of_largest(log_in) else {
+            return false;
+        };
+        let distance = number(second).saturating_sub(number(first));
+        let following = u64::try_from(distance).unwrap_or(u64::MAX).saturating_add(floor.following);
+        self.put_newest((log_in, first), DESTROYED, following);
+        self.remove((log_in, second));
+        true
+    }
+
+    fn first_two_of_largest(&self, log_in: LogInId) -> Option<[(ObjectId, Floor); 2]> {
+        let floors = self.floors.range(self.sequences.largest(log_in)?.keys(log_in));
+        let mut floors = floors.map(|(&(_, object), &floor)| (object, floor));
+        Some([floors.next()?, floors.next()?])
     }
 
     fn put(&mut self, (log_in, object): (LogInId, ObjectId), floor: Floor) {
@@ -147,6 +162,8 @@ impl SessionFloors {
             self.by_order.remove_cow(&(log_in, before.order, object));
             return;
         }
+
+        self.sequences.add((log_in, object), 1);
         let kept = self.log_ins.get(&log_in).copied();
         let kept = kept.unwrap_or(LogInFloors { count: 0, until: Time(0) });
         if kept.count == 0 {
@@ -217,10 +234,15 @@ impl SessionFloors {
         })
     }
 
-    fn forget_oldest(&mut self, log_in: LogInId) {
+    fn oldest_first(&self, log_in: LogInId) -> impl Iterator<Item = ObjectId> {
         let all = (log_in, 0, id(0))..=(log_in, u64::MAX, id(u128::MAX));
-        let oldest = self.by_order.range(all).next().copied();
-        if let Some((_, _, object)) = oldest {
+        self.by_order.range(all).map(|&(_, _, object)| object)
+    }
+
+    /// Removes a login's oldest floor, which makes the blobs below it valid again unless the login ends.
+    pub(crate) fn forget_oldest(&mut self, log_in: LogInId) {
+        let oldest = self.oldest_first(log_in).next();
+        if let Some(object) = oldest {
             self.remove((log_in, object));
         }
     }
@@ -228,6 +250,7 @@ impl SessionFloors {
     fn remove(&mut self, (log_in, object): (LogInId, ObjectId)) {
         let Some(floor) = self.floors.remove_cow(&(log_in, object)) else { return };
         self.by_order.remove_cow(&(log_in, floor.order, object));
+        self.sequences.add((log_in, object), -1);
         let Some(kept) = self.log_ins.get(&log_in).copied() else { return };
         self.count(log_in, kept, kept.count.saturating_sub(1));
     }
@@ -347,17 +370,6 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_floors_of_a_login_are_kept() {
-        let mut floors = SessionFloors::default();
-        for number in 0..=limits::SESSION_FLOORS_MAX {
-            floors.raise((LOG_IN, object(number)), Generation(1), Time(100));
-        }
-        assert_eq!(floors.of(LOG_IN, object(0)), Generation::default());
-        assert_eq!(floors.of(LOG_IN, object(1)), Generation(1));
-        assert_eq!(floors.floors.len() as u64, limits::SESSION_FLOORS_MAX);
-    }
-
-    #[test]
     fn ranges_answer_like_one_floor_for_each_object() {
         for seed in 1..=50_u64 {
             let mut floors = SessionFloors::default();
@@ -396,23 +408,68 @@ mod tests {
     }
 
     #[test]
-    fn total_limit_evicts_from_the_login_with_most_floors() {
+    fn the_login_with_most_floors_pays_for_the_total() {
         let mut floors = SessionFloors::default();
-        for number in 0..10 {
-            floors.raise((OTHER, object(number)), Generation(1), Time(100));
-            floors.keep_within(6);
+        for (log_in, number) in [(OTHER, 1), (OTHER, 2), (LOG_IN, 1)] {
+            floors.raise((log_in, object(number)), Generation(1), Time(100));
         }
-        floors.raise((LOG_IN, object(1)), Generation(1), Time(100));
-        floors.keep_within(6);
-        floors.raise((LOG_IN, object(2)), Generation(1), Time(100));
-        floors.keep_within(6);
-        assert_eq!(floors.floors.len(), 6);
-        for kept in [(LOG_IN, 1), (LOG_IN, 2), (OTHER, 6), (OTHER, 9)] {
-            assert_eq!(floors.of(kept.0, object(kept.1)), Generation(1), "{}", kept.1);
+        let found = [(1, 3), (1, 2), (0, 2)].map(|limits| floors.beyond_limits(LOG_IN, limits));
+        assert_eq!(found, [None, Some(OTHER), Some(LOG_IN)]);
+    }
+
+    #[test]
+    fn no_floor_falls_and_no_later_object_is_revoked_to_make_room() {
+        let key = |sequence: usize, index: usize| id((sequence as u128) << 64 | index as u128);
+        for seed in 1..=50_u64 {
+            let mut floors = SessionFloors::default();
+            let mut raised = [const { Vec::new() }; 3];
+            let mut random = seed;
+            for _ in 0..200 {
+                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let [sequence, new, age, generation, ..] = random.to_be_bytes().map(usize::from);
+                let (sequence, generation) = (sequence % 3, generation as u64);
+                let objects = &mut raised[sequence];
+                objects.resize(objects.len() + 1 + new % 3, Generation::default());
+
+                let index = (objects.len() - 1).saturating_sub(age % 8);
+                let floor = if generation < 80 { Generation(1 + generation) } else { DESTROYED };
+                objects[index] = objects[index].max(floor);
+                match floor {
+                    DESTROYED => floors.destroy((LOG_IN, key(sequence, index)), Time(100)),
+                    _ => floors.raise((LOG_IN, key(sequence, index)), floor, Time(100)),
+                }
+                assert!(floors.beyond_limits(LOG_IN, (9, 9)).is_none() || floors.make_room(LOG_IN));
+                assert!(floors.floors.len() <= 9, "seed {seed}");
+            }
+
+            for (sequence, objects) in raised.iter().enumerate() {
+                let floor = |index| floors.of(LOG_IN, key(sequence, index));
+                let holds = objects.iter().enumerate().all(|(index, it)| floor(index) >= *it);
+                assert!(holds && floor(objects.len()) == Generation::default(), "seed {seed}");
+            }
         }
-        assert_eq!(floors.of(OTHER, object(5)), Generation::default());
-        let counts: Vec<_> = floors.by_count.into_iter().copied().collect();
-        assert_eq!(counts, [(2, LOG_IN), (4, OTHER)]);
+    }
+
+    #[test]
+    fn room_is_made_where_it_costs_least() {
+        let (earlier, small, large) = (u128::MAX, 1 << 64, 2 << 64);
+        let mut floors = SessionFloors::default();
+        for number in [small, small + 2, earlier, large + 1, large + 3, large + 5] {
+            floors.destroy((LOG_IN, id(number)), Time(100));
+        }
+        let mut void_afterwards = || {
+            assert!(floors.make_room(LOG_IN));
+            let numbers = [earlier, large, large + 2, large + 4, small + 1];
+            numbers.map(|number| floors.of(LOG_IN, id(number)) == DESTROYED)
+        };
+
+        assert_eq!(void_afterwards(), [false; 5]);
+        assert_eq!(void_afterwards(), [false, false, true, false, false]);
+        assert_eq!(void_afterwards(), [false, false, true, true, false]);
+        assert_eq!(void_afterwards(), [false, false, true, true, true]);
+        assert!(!floors.make_room(LOG_IN));
+        floors.log_in_ended(LOG_IN);
+        assert!(floors.make_room(LOG_IN) && floors.floors.len() == 1);
     }
 
     #[test]
