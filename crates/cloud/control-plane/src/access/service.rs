@@ -159,7 +159,10 @@ impl ServiceAccess {
     }
 
     fn log_in_at(&self, (cluster, addresses): Route, user: &str) -> Result<Client> {
-        let client = Client::new(self.config_at(&cluster, &addresses)?);
+        // Callers replace a login that has ended. After a rotation, a client with a kept password
+        // would first make them wait for two hashes of the old one.
+        let config = Config { keep_password: false, ..self.config_at(&cluster, &addresses)? };
+        let client = Client::new(config);
         let attempt = |logins: Logins<'_>| {
             Ok(client.login(&Credentials::new(user, &logins.password(&cluster.name, user)))?)
         };

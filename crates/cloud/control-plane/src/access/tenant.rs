@@ -106,7 +106,6 @@ impl Cluster {
             addresses: self.hsms.iter().map(|it| format!("{}:{CLIENT_PORT}", it.eni_ip)).collect(),
             every_hsm: true,
             trust: Some(self.trust()?),
-            keep_password: true,
             deadline: Duration::from_secs(10),
             ..Config::uninitialized("")
         })

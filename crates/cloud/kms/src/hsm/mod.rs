@@ -5,11 +5,14 @@
 
 pub(crate) mod cluster_state;
 mod clusters;
+mod detached_cell;
 mod free_space;
 pub(crate) mod identity;
 pub(crate) mod keys;
+mod login;
 pub(crate) mod mechanisms;
 mod pool;
 
 pub use clusters::{Clusters, CustomerCluster};
-pub(crate) use pool::{Pool, kmsuser};
+pub(crate) use login::kmsuser;
+pub(crate) use pool::Pool;

@@ -6,14 +6,16 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Code, Error, Region, Result};
 use casemate_database::{Cache, Charge, Database, Encrypted, Evict, Record, Secrets, footprint};
-use casemate_sdk::{AsyncClient, Client, Credentials, Object, Refusal};
-use tokio::sync::{OnceCell, Semaphore};
+use casemate_sdk::{AsyncClient, Client, Object, Refusal};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::clusters::Clusters;
+use super::detached_cell::DetachedCell;
 use super::free_space::FreeSpace;
 use super::identity;
+use super::login::{Access, unavailable};
 use crate::errors::{cluster_full, invalid_ciphertext, invalid_state};
 use crate::limits::STORES_CACHED;
 use crate::model::records::{ConnectionState, HsmObject, Location, Store};
@@ -30,7 +32,8 @@ struct Connection {
     /// the store is connected, and the connection is then replaced.
     password: Option<Encrypted>,
     login_epoch: usize,
-    client: OnceCell<Arc<AsyncClient>>,
+    /// A login hashes a password, which on a busy HSM can take longer than a caller waits.
+    client: DetachedCell<Arc<AsyncClient>>,
     calls: Semaphore,
     /// The current references of objects with an outdated reference in their record, by `CKA_ID`.
     moved: RwLock<BTreeMap<String, u64>>,
@@ -52,9 +55,7 @@ impl Connection {
 }
 
 pub(crate) struct Pool {
-    clusters: Arc<dyn Clusters>,
-    database: Database,
-    secrets: Secrets,
+    access: Access,
     pub(crate) stores: Cache<Store>,
     /// The names of the service clusters, and when they were read.
     services: Mutex<Option<(Instant, Vec<String>)>>,
@@ -62,24 +63,12 @@ pub(crate) struct Pool {
     connections: Mutex<BTreeMap<Location, Arc<Connection>>>,
 }
 
-/// Decrypts one of a store's passwords, and returns the credentials of `kmsuser` with it.
-pub(crate) async fn kmsuser(
-    secrets: &Secrets,
-    store_id: &str,
-    password: &Encrypted,
-) -> Result<Credentials> {
-    let password = secrets.decrypt(store_id, password).await?;
-    Ok(Credentials::new("kmsuser", str::from_utf8(password.expose()).map_err(Error::internal)?))
-}
-
 impl Pool {
     pub(crate) fn new(clusters: Arc<dyn Clusters>, database: Database, secrets: Secrets) -> Self {
         let stores = Cache::new(&database, STORES_CACHED, &[(Store::TABLE, Evict::Id)])
             .charging(|it: &Store| Charge::new(&it.account, footprint::<Store>(it)));
         Self {
-            clusters,
-            database,
-            secrets,
+            access: Access { clusters, database, secrets },
             stores,
             services: Mutex::default(),
             free_space: Mutex::default(),
@@ -92,16 +81,15 @@ impl Pool {
         &self,
         call: impl FnOnce(&dyn Clusters) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let clusters = Arc::clone(&self.clusters);
-        spawn_blocking(move || call(&*clusters)).await.map_err(Error::internal)?
+        self.access.control_plane(call).await
     }
 
     pub(crate) fn serves(&self, region: &Region) -> bool {
-        self.clusters.serves(region)
+        self.access.clusters.serves(region)
     }
 
     pub(crate) fn requires_shipping(&self) -> bool {
-        self.clusters.requires_shipping()
+        self.access.clusters.requires_shipping()
     }
 
     async fn service_names(&self) -> Result<Vec<String>> {
@@ -138,7 +126,7 @@ impl Pool {
     }
 
     pub(crate) async fn store(&self, id: &str) -> Result<Option<Arc<Store>>> {
-        Ok(self.stores.get_or_load(id, || self.database.get(id)).await?)
+        Ok(self.stores.get_or_load(id, || self.access.database.get(id)).await?)
     }
 
     /// Caches the record of a connected store's cluster, so that a login works while the database
@@ -147,7 +135,7 @@ impl Pool {
         if store.state != ConnectionState::Connected {
             return Ok(());
         }
-        let clusters = Arc::clone(&self.clusters);
+        let clusters = Arc::clone(&self.access.clusters);
         let id = store.cluster_id.clone();
         let task = spawn_blocking(move || clusters.remember(&id)).await;
         task.map_err(|error| casemate_database::Error::Unavailable(error.to_string()))?
@@ -235,16 +223,17 @@ impl Pool {
             }
         };
         let connection = self.connection(location, store.as_deref());
-        if let Some(client) = connection.client.get().cloned() {
+        if let Some(client) = connection.client.get() {
             return Ok((connection, client));
         }
 
-        let login =
-            || async { self.login(location, store.as_deref()).await.map(|it| Arc::new(it.into())) };
+        let (access, to) = (self.access.clone(), location.clone());
+        let login = Box::pin(async move {
+            access.log_in(&to, store.as_deref()).await.map(|it| Arc::new(it.into()))
+        });
         let client =
             Box::pin(timeout(QUEUE_TIMEOUT, connection.client.get_or_try_init(login))).await;
-        let client = Arc::clone(client.map_err(|elapsed| unavailable(location, &elapsed))??);
-        Ok((connection, client))
+        Ok((connection, client.map_err(|elapsed| unavailable(location, &elapsed))??))
     }
 
     /// Logs out of the clusters of stores that were disconnected, and removes the network paths to
@@ -256,16 +245,16 @@ impl Pool {
                 && self.connected_store(id).await?.is_none()
             {
                 let connection = self.connections().remove(&location);
-                if let Some(client) = connection.and_then(|it| it.client.get().cloned()) {
+                if let Some(client) = connection.and_then(|it| it.client.get()) {
                     spawn_blocking(move || client.blocking().logout());
                 }
             }
         }
 
-        for id in self.clusters.attached() {
+        for id in self.access.clusters.attached() {
             let state = self.store(&id).await?.map(|store| store.state);
             if !matches!(state, Some(ConnectionState::Connected | ConnectionState::Connecting)) {
-                self.clusters.detach(&id);
+                self.access.clusters.detach(&id);
             }
         }
         Ok(())
@@ -278,7 +267,7 @@ impl Pool {
     fn connection(&self, location: &Location, store: Option<&Store>) -> Arc<Connection> {
         let mut connections = self.connections();
         let password = store.map(|store| &store.password);
-        let login_epoch = self.clusters.login_epoch();
+        let login_epoch = self.access.clusters.login_epoch();
         if let Some(open) = connections.get(location)
             && (open.password.as_ref(), open.login_epoch) == (password, login_epoch)
         {
@@ -288,57 +277,12 @@ impl Pool {
         let connection = Arc::new(Connection {
             password: password.cloned(),
             login_epoch,
-            client: OnceCell::new(),
+            client: DetachedCell::new(),
             calls: Semaphore::new(CALLS_PER_CLUSTER),
             moved: RwLock::default(),
         });
         connections.insert(location.clone(), Arc::clone(&connection));
         connection
-    }
-
-    async fn login(&self, location: &Location, store: Option<&Store>) -> Result<Client> {
-        let (Location::Service(name) | Location::Store(name)) = location.clone();
-        let Some(store) = store else {
-            return self.control_plane(move |it| it.service_client(&name)).await;
-        };
-
-        let cluster = store.cluster_id.clone();
-        let client = self.control_plane(move |clusters| clusters.attach(&name, &cluster)).await;
-        let client = client.map_err(|error| unavailable(location, &error.message))?;
-
-        let credentials = kmsuser(&self.secrets, &store.id, &store.password).await?;
-        let next = match &store.next_password {
-            Some(next) => Some(kmsuser(&self.secrets, &store.id, next).await?),
-            None => None,
-        };
-
-        let login = spawn_blocking(move || match (client.login(&credentials), next) {
-            // `rotate credentials` has set the next password in the cluster, and is about to record
-            // that.
-            (Err(error), Some(next)) if error.refusal() == Some(Refusal::PasswordIncorrect) => {
-                client.login(&next).map(|()| client)
-            }
-            (result, _) => result.map(|()| client),
-        });
-        let result = login.await.map_err(Error::internal)?;
-
-        if let Some(code) = result.as_ref().err().and_then(rejected_login) {
-            self.fail_store(store, code).await?;
-        }
-        result.map_err(|error| unavailable(location, &error))
-    }
-
-    /// Marks a store as `FAILED` after its cluster has rejected the login. Further attempts with
-    /// the same password would only lock `kmsuser` out.
-    async fn fail_store(&self, used: &Store, code: &str) -> Result<()> {
-        let fail = |store: &mut Store| {
-            if store.state == ConnectionState::Connected && store.password == used.password {
-                (store.state, store.error_code) = (ConnectionState::Failed, Some(code.into()));
-                tracing::warn!(store = store.id, code, "a cluster rejects its custom key store");
-            }
-        };
-        self.database.update_for(&used.account, &used.id, fail).await?;
-        Ok(())
     }
 
     fn forget(&self, used: &Arc<Connection>) {
@@ -383,28 +327,4 @@ impl Pool {
 
 const fn has_ended_login(error: &casemate_sdk::Error) -> bool {
     matches!(error.refusal(), Some(Refusal::LogInRequired | Refusal::TicketInvalid))
-}
-
-/// The `ConnectionErrorCode` of a login that only the customer can repair.
-fn rejected_login(error: &casemate_sdk::Error) -> Option<&'static str> {
-    match error.refusal()? {
-        Refusal::PasswordIncorrect => Some("INVALID_CREDENTIALS"),
-        Refusal::UserLocked => Some("USER_LOCKED_OUT"),
-        _ => None,
-    }
-}
-
-/// The error for a cluster that cannot serve a call. The caller sees the cause only for a custom
-/// key store. For a service cluster, the cause goes to the operator's log.
-fn unavailable(location: &Location, cause: &dyn std::fmt::Display) -> Error {
-    match location {
-        Location::Store(_) => {
-            invalid_state(format!("KMS cannot communicate with your CloudHSM cluster: {cause}"))
-        }
-        Location::Service(cluster) => {
-            tracing::error!(cluster, %cause, "a call to a service cluster failed");
-            Error::new(Code::KeyUnavailableException, "The key is unavailable. Try again.")
-                .with_status(500)
-        }
-    }
 }
