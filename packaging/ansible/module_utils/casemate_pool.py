@@ -35,13 +35,13 @@ def stale_hosts(hosts: list[dict[str, Any]], fingerprint: str, absent: list[str]
 
 
 def resumption_fault(host: dict[str, Any], fingerprint: str) -> str:
-    """Why a host is not back from its restart, with this pool key if there is one.
+    """Why a host is not back from its restart or reload, with this pool key if there is one.
 
     The front ends name a new key last. Until then, a free host that has it is unusable, but has no fault.
     """
     is_down = host["state"] == "stopped" or host["state"] == "unusable" and host["fault"]
     if is_down and not host.get("set_aside"):
-        return f"{host['address']} is {host['state']} after its restart: {host['fault']}"
+        return f"{host['address']} is {host['state']} after its restart or reload: {host['fault']}"
     if fingerprint and host["pool_key"] != fingerprint:
         return f"{host['address']} has not loaded the pool key. Check that no local unit overrides its ExecStart or ExecReload."
     return ""

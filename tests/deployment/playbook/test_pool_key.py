@@ -210,5 +210,5 @@ def test_a_free_host_has_resumed_before_the_front_ends_name_its_key():
     free = {"address": "a", "state": "unusable", "fault": None, "pool_key": "new"}
     assert resumption_fault(free, "new") == ""
     assert "has not loaded the pool key" in resumption_fault(free | {"pool_key": "old"}, "new")
-    assert resumption_fault(free | {"fault": "no answer"}, "new") == "a is unusable after its restart: no answer"
+    assert resumption_fault(free | {"fault": "no answer"}, "new") == "a is unusable after its restart or reload: no answer"
     assert "is stopped" in resumption_fault(free | {"state": "stopped"}, "new")
