@@ -1,6 +1,7 @@
 """External key stores in the operator's tasks, on two front ends, and beside the previous release."""
 
 import contextlib
+import itertools
 from unittest import mock
 
 import pytest
@@ -9,7 +10,7 @@ from disasters import dump_database, query, restore_database, stop
 from external_stores import connected_store, credential, external_key
 from faulty_proxy import FIRST, SECOND, URL, faulty_proxy
 from installation import Cloud
-from kms_keys import assert_decrypts, encrypt, state
+from kms_keys import assert_decrypts, connect, create, create_store, encrypt, state
 from postgres import Postgres
 from previous_release import previous_programs
 from processes import wait_for
@@ -122,6 +123,21 @@ def test_another_front_end_follows_a_new_credential_and_a_disconnection(proxy):
         wait_for(lambda: not fails(other.decrypt, CiphertextBlob=blob))
         account.kms.disconnect_custom_key_store(CustomKeyStoreId=store)
         wait_for(lambda: state(other, key) == "Unavailable")
+
+
+def test_a_store_works_as_soon_as_a_front_end_calls_it_connected(proxy):
+    with Postgres() as postgres, Cloud(database=postgres.url, front_ends=2, xks_endpoints=[proxy.endpoint()]) as cloud:
+        account, external, _, external_blob = populate(cloud)
+        store = create_store(account.create_cluster().bring_up("ab"))
+        assert connect(account.kms, store) == "CONNECTED"
+        blobs = {external: external_blob, store: encrypt(account.kms, create(account.kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store))}
+
+        # Only one front end makes the connections, and the other learns of them with a delay.
+        for front_end, store, _ in itertools.product(cloud.front_ends, blobs, range(3)):
+            kms = account.client("kms", front_end=front_end)
+            kms.disconnect_custom_key_store(CustomKeyStoreId=store)
+            assert connect(kms, store) == "CONNECTED"
+            assert_decrypts(kms, blobs[store])
 
 
 def test_the_previous_release_uses_such_a_key_and_does_not_damage_it(proxy):

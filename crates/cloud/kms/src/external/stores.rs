@@ -65,9 +65,14 @@ impl External {
         Self { endpoints, database, secrets, stores, outer_keys }
     }
 
+    /// Like [`crate::hsm::Pool::store`].
     pub(crate) async fn store(&self, id: &str) -> Result<Option<Arc<LoadedStore>>> {
-        let load = || async { Ok(self.database.get::<ExternalStore>(id).await?.map(Into::into)) };
-        self.stores.get_or_load(id, load).await
+        let load =
+            || async { Result::Ok(self.database.get::<ExternalStore>(id).await?.map(Into::into)) };
+        match self.stores.get_or_load(id, load).await? {
+            Some(it) if it.state == ConnectionState::Connecting => Ok(load().await?.map(Arc::new)),
+            cached => Ok(cached),
+        }
     }
 
     pub(crate) async fn connected_store(&self, id: &str) -> Result<Option<Arc<LoadedStore>>> {

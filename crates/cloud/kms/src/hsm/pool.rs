@@ -125,8 +125,14 @@ impl Pool {
         Ok(self.free_space().order(all, u64::from_le_bytes(random)))
     }
 
+    /// Returns a store. One that is connecting is read afresh, because another front end may have
+    /// connected it, and callers use it as soon as `DescribeCustomKeyStores` says so.
     pub(crate) async fn store(&self, id: &str) -> Result<Option<Arc<Store>>> {
-        Ok(self.stores.get_or_load(id, || self.access.database.get(id)).await?)
+        let load = || self.access.database.get(id);
+        match self.stores.get_or_load(id, load).await? {
+            Some(it) if it.state == ConnectionState::Connecting => Ok(load().await?.map(Arc::new)),
+            cached => Ok(cached),
+        }
     }
 
     /// Caches the record of a connected store's cluster, so that a login works while the database
